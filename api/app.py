@@ -11,7 +11,7 @@ import trio
 from werkzeug.routing import Map, MapAdapter
 
 from api.auth import run_tokens
-from api.auth.authenticator import Authenticator, bearer
+from api.auth.authenticator import Authenticator, parse_bearer
 from api.auth.journal import Journal
 from api.auth.rate_limits import RateLimits
 from api.catalog import all_sockets, get_route_table
@@ -22,28 +22,28 @@ from api.dispatch.call import Call, Services
 from api.dispatch.dispatcher import Caller, Dispatcher
 from api.dispatch.response_store import ResponseStore
 from api.dispatch.sockets import SocketRoute
-from api.events.frames import Frames
+from api.events.frames import FrameCache
 from api.http import cors
-from api.http.closing import Closing
+from api.http.closing import ShutdownSignal
 from api.http.connection import HttpConnection
 from api.http.errors import AuthenticationFailed, PermissionDenied, translate
-from api.http.matching import MatchedRule
-from api.http.proxies import came_from_run, find_client_address, travels_in_clear
+from api.http.matching import MatchOnlyRule
+from api.http.proxies import came_from_run, find_client_address, is_sent_in_cleartext
 from api.http.request import Request
 from api.http.responses import Reply, make_error_reply
 from api.resources.memo import Memo
 from api.resources.route import Route, RouteTable
 from api.site import acme_challenges, install, logos, registry, static
 from api.views.health_counts import HealthCounts
-from consensus.replica.challenges import PREFIX, Challenges
-from runtime.registry.messages import RegistryAnswer, RegistryRequest
+from consensus.replica.challenges import PREFIX, AcmeChallenges
+from runtime.registry.messages import RegistryRequest, RegistryResponse
 
 if TYPE_CHECKING:
     from quart.typing import TestClientProtocol
 
     from api.socket_app import SocketApp
 
-REMEMBERED_ANSWERS = 64
+MAX_CACHED_RESPONSES = 64
 
 
 class Api:
@@ -56,7 +56,7 @@ class Api:
     """
 
     def __init__(self, deps: Deps, table: RouteTable[Call], socket_routes: Iterable[SocketRoute]) -> None:
-        self.closing = Closing()
+        self.closing = ShutdownSignal()
         self.journal = Journal(deps)
         self.responses = ResponseStore(deps)
         self.background = Background(deps.contain)
@@ -76,10 +76,10 @@ class Api:
             catch_up=catch_up,
             background=self.background,
             limits=RateLimits(deps.settings),
-            frames=Frames(),
+            frames=FrameCache(),
             items=Memo(),
             health=HealthCounts(),
-            answers=Memo(most=REMEMBERED_ANSWERS, one_source=True),
+            answers=Memo(most=MAX_CACHED_RESPONSES, one_source=True),
         )
         self.dispatcher = Dispatcher(services)
         self._by_name = {route.name: route for route in self.routes}
@@ -87,7 +87,7 @@ class Api:
         self._dashboard = static.LazyFiles(deps.static)
         self._manual = static.LazyFiles(deps.manual)
         self._installer = deps.installer
-        self._challenges = Challenges(deps.replica)
+        self._challenges = AcmeChallenges(deps.replica)
         self._socket_routes = tuple(socket_routes)
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
@@ -113,7 +113,7 @@ class Api:
 
     def find_body_limit_bytes(self, method: str, path: str) -> int | None:
         """Return the maximum body size for a request, or None for uploads, which are streamed and have no limit."""
-        if registry.is_registry(path):
+        if registry.is_registry_path(path):
             return None
         match = self._table.find(method, path.removeprefix("/api"))
         if match is None:
@@ -128,7 +128,7 @@ class Api:
             reply = make_error_reply(translate(error))
         return self._add_headers(reply, request, caller)
 
-    async def serve_registry(self, request: RegistryRequest, address: str) -> RegistryAnswer:
+    async def serve_registry(self, request: RegistryRequest, address: str) -> RegistryResponse:
         """Handle a user's image registry request that arrived through another server, such as the loopback listener."""
         return await registry.serve(self.dispatcher, request, Caller(address))
 
@@ -136,7 +136,7 @@ class Api:
         for name, value in self.dispatcher.make_headers(caller).items():
             reply.headers.setdefault(name, value)
         origin = request.headers.get("origin")
-        cors.allow(reply.headers, origin, self._list_origins(origin, request.scope))
+        cors.add_cors_headers(reply.headers, origin, self._list_origins(origin, request.scope))
         return reply
 
     def _list_origins(self, origin: str | None, scope: Mapping[str, Any]) -> Set[str]:
@@ -155,7 +155,7 @@ class Api:
             # ACME servers use plain HTTP, and the response is not secret.
             return await acme_challenges.respond(self._challenges, request)
         self._require_tls(request.scope)
-        if registry.is_registry(request.path):
+        if registry.is_registry_path(request.path):
             return await registry.respond(self.dispatcher, request, caller)
         is_probe = self._probes.find("GET", request.path.removeprefix("/api")) is not None
         if not (is_probe or request.path.startswith("/api/")):
@@ -179,14 +179,14 @@ class Api:
     def is_run_token(self, authorization: str) -> bool:
         """Return whether an Authorization header holds a token that this daemon issued to a run."""
         try:
-            run_tokens.verify(bearer(authorization) or "", self._deps.run_key)
+            run_tokens.verify(parse_bearer(authorization) or "", self._deps.run_key)
         except AuthenticationFailed:
             return False
         return True
 
     def _require_tls(self, scope: Mapping[str, Any]) -> None:
         """Raise PermissionDenied for plain HTTP from another machine if the settings require TLS."""
-        if self._settings.requires_tls and travels_in_clear(scope, self._settings.trusted_proxies):
+        if self._settings.requires_tls and is_sent_in_cleartext(scope, self._settings.trusted_proxies):
             raise PermissionDenied("this node refuses plain HTTP from other machines (`tls: required`): use https://")
 
     def _list_member_origins(self, scope: Mapping[str, Any]) -> Iterable[str]:
@@ -212,7 +212,7 @@ class Api:
 @cache
 def bind_paths(table: RouteTable[Call]) -> MapAdapter:
     """Return a URL matcher that maps a path and a method to a route's name."""
-    paths = [MatchedRule(route.rule, endpoint=route.name, methods=[route.method]) for route in table.routes]
+    paths = [MatchOnlyRule(route.rule, endpoint=route.name, methods=[route.method]) for route in table.routes]
     return Map(paths, strict_slashes=True, merge_slashes=False, redirect_defaults=False).bind("")
 
 

@@ -25,4 +25,4 @@ def all_routes() -> tuple[Route[Call], ...]:
 
 def all_sockets() -> tuple[SocketRoute, ...]:
     others = (*stream.SOCKETS, *exec.SOCKETS, *graphql.SOCKETS)
-    return (*others, requests.make_socket(others))
+    return (*others, requests.make_socket_route(others))

@@ -22,11 +22,11 @@ from consensus.store.state import State
 
 READ_TIMEOUT_S = 1.0
 TIMEOUT_S = 3.0
-REST_S = 5.0
+TIMEOUT_COOLDOWN_S = 5.0
 """Cooldown after a timeout during which reads do not wait, so a node that cannot catch up still serves them
 immediately.
 """
-PAUSE_S = 0.05
+CHECK_INTERVAL_S = 0.05
 """Minimum interval between pre-rejection checks, so that requests for nonexistent objects cannot keep the leader
 busy.
 """
@@ -94,13 +94,13 @@ class CatchUp:
         if cluster.leader_id is None:
             return True
         age_s = trio.current_time() - self._failed_at_s
-        return age_s <= REST_S and (cluster.is_behind or (cluster.last_leader_contact_s or 0.0) > age_s)
+        return age_s <= TIMEOUT_COOLDOWN_S and (cluster.is_behind or (cluster.last_leader_contact_s or 0.0) > age_s)
 
     @property
     def was_just_confirmed(self) -> bool:
         return trio.current_time() - self._confirmed_at_s < RECENT_S
 
-    def note_confirmation(self) -> None:
+    def record_confirmation(self) -> None:
         self._confirmed_at_s = trio.current_time()
 
     async def try_confirm(self) -> bool:
@@ -145,7 +145,7 @@ class CatchUp:
         if self.may_lag:
             now_s = trio.current_time()
             if now_s >= self._next_check_s:
-                self._next_check_s = max(now_s, self._next_check_s + PAUSE_S)
+                self._next_check_s = max(now_s, self._next_check_s + CHECK_INTERVAL_S)
             await trio.sleep_until(self._next_check_s)
             await self._ask_leader(self._unconfirmed, TIMEOUT_S)
         return None if self._replica.state is state else self._replica.state
@@ -162,8 +162,8 @@ class CatchUp:
             failure = await call.join()
             self._failed_at_s = -math.inf if failure is None else trio.current_time()
             if failure is None and call is self._confirmed:
-                self.note_confirmation()
+                self.record_confirmation()
             return failure
         self._failed_at_s = trio.current_time()
-        self._rests_until_s = self._failed_at_s + REST_S
+        self._rests_until_s = self._failed_at_s + TIMEOUT_COOLDOWN_S
         return Unavailable("this node cannot catch up with the leader now; try another node")

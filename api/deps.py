@@ -16,7 +16,7 @@ from api.interfaces.cloud import CloudGateway
 from api.interfaces.exports import ExportGateway
 from api.interfaces.installer import Installer
 from api.interfaces.tracing import NoTracer, Tracer
-from api.interfaces.upkeep import ClusterUpkeep
+from api.interfaces.upkeep import ClusterMaintenance
 from consensus import clock
 from consensus.model.app_spec import AppSpec
 from consensus.model.certificate import IssuedCertificate, PemBundle
@@ -33,7 +33,7 @@ from runtime.engine.registry_login import RegistryLogins
 from runtime.gateway.client import ContainerGateway
 from runtime.node.node_vitals import NodeVitals
 from runtime.peers.nodes import Nodes
-from runtime.registry.messages import AnswerRegistry
+from runtime.registry.messages import RegistryHandler
 from runtime.scanning.gateway import ScanGateway
 from runtime.tasks.image_pulls import ImageRequest
 from runtime.user_urls import Network, UserUrls
@@ -385,7 +385,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     volumes: VolumeGateway
     folders: FolderStore
     check_login: Callable[[str, str, str], Awaitable[None]]
-    upkeep: ClusterUpkeep
+    upkeep: ClusterMaintenance
     gossip_keys: GossipKeys
     passwords: PasswordHasher
     secret_values: SecretValues
@@ -408,7 +408,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     logins: RegistryLogins
     urls: UserUrls
     backup_cache: Path | None = None
-    registry: AnswerRegistry
+    registry: RegistryHandler
     builder: BuildGateway
     scans: ScanGateway
     exports: ExportGateway

@@ -44,13 +44,13 @@ def seeded(seed: bytes) -> Iterator[None]:
         _stream.reset(token)
 
 
-def restart() -> AbstractContextManager[None]:
+def restart_sequence() -> AbstractContextManager[None]:
     """Return a context in which `RANDOM` restarts the current seed's sequence from the beginning."""
     stream = _stream.get()
     return nullcontext() if stream is None else seeded(stream[0])
 
 
-def branch(name: str) -> AbstractContextManager[None]:
+def branch_sequence(name: str) -> AbstractContextManager[None]:
     """Return a context in which `RANDOM` yields an independent sequence derived from the seed and `name`.
 
     Its values do not depend on how many were drawn before, which a cache may change.

@@ -22,7 +22,7 @@ from api.http.proxies import unwrap_from_run, unwrap_proxied
 
 log = structlog.get_logger()
 BACKLOG = 512
-LAST_NOTES_S = 1.0
+FINAL_FLUSH_TIMEOUT_S = 1.0
 Accept = Callable[[trio.SocketListener], Awaitable[None]]
 """A function that serves a listener's connections until it is cancelled, and then closes the listener."""
 
@@ -173,9 +173,9 @@ async def serve(
                 for listener in listeners:
                     accepting.start_soon(_accept, server, listener, connections)
                 if proxied is not None:
-                    accepting.start_soon(_take_over, server.handle_proxied, proxied, connections)
+                    accepting.start_soon(_serve_streams, server.handle_proxied, proxied, connections)
                 if from_runs is not None:
-                    accepting.start_soon(_take_over, server.handle_run, from_runs, connections)
+                    accepting.start_soon(_serve_streams, server.handle_run, from_runs, connections)
                 if accept_more is not None:
                     accepting.start_soon(accept_more, partial(_accept, server, connections=connections))
                 task_status.started([(str(host), int(port)) for host, port in addresses])
@@ -185,8 +185,8 @@ async def serve(
             app.closing.close()
             for connection in list(server.connections):
                 connection.finish()
-            timer.start_soon(_end_by_force, server, config.grace_s, connections.cancel_scope)
-        with trio.move_on_after(LAST_NOTES_S):
+            timer.start_soon(_abort_after_grace, server, config.grace_s, connections.cancel_scope)
+        with trio.move_on_after(FINAL_FLUSH_TIMEOUT_S):
             await app.journal.flush()
             await app.responses.flush()
         timer.cancel_scope.cancel()
@@ -196,7 +196,7 @@ async def _accept(server: _Server, listener: trio.SocketListener, connections: t
     await trio.serve_listeners(server.handle, [listener], handler_nursery=connections)
 
 
-async def _take_over(
+async def _serve_streams(
     handle: Callable[[trio.SocketStream], Awaitable[None]],
     streams: AsyncIterable[trio.SocketStream],
     connections: trio.Nursery,
@@ -205,7 +205,7 @@ async def _take_over(
         connections.start_soon(handle, stream)
 
 
-async def _end_by_force(server: _Server, grace_s: float, scope: trio.CancelScope) -> None:
+async def _abort_after_grace(server: _Server, grace_s: float, scope: trio.CancelScope) -> None:
     await trio.sleep(grace_s)
     log.warning("connections_aborted", connections=len(server.connections))
     for connection in list(server.connections):

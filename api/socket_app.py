@@ -18,7 +18,7 @@ from api.dispatch.sockets import SocketRoute, serve_socket
 from api.http.connection import App, HttpConnection
 from api.http.errors import translate
 from api.http.hypercorn_fixes.websocket_messages import Websocket, WebsocketConnection
-from api.http.matching import MatchedRule
+from api.http.matching import MatchOnlyRule
 from api.http.proxies import find_client_address
 from api.http.responses import JSON, encode_error
 
@@ -26,7 +26,7 @@ Admit = Callable[[Mapping[str, Any], Caller, str | None, str | None], None]
 """A check that receives a WebSocket's ASGI scope, caller, and Origin and Host headers. Raises ApiError to reject it."""
 
 
-class _SocketRule(MatchedRule, QuartRule):
+class _SocketRule(MatchOnlyRule, QuartRule):
     """The URL rule of a WebSocket."""
 
 

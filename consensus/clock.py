@@ -24,7 +24,7 @@ SETTLED_S = 300.0
 """After a jump, the system clock is followed once it has run steadily for this long. Shorter errors have no effect."""
 LEAP_S = 1800.0
 """If a daemon starts more than this long after the last recorded time, it distrusts its clock until confirmed."""
-DOUBTED_PAUSE_S = 10.0
+UNTRUSTED_CLOCK_POLL_S = 10.0
 """Poll interval for tasks that wait for the clock to become trusted."""
 
 
@@ -75,7 +75,7 @@ class Record(Struct, frozen=True):
     steps: Steps = NO_STEPS
 
 
-def read_steady_s() -> float:
+def monotonic_s() -> float:
     """Return monotonic time in seconds, including time spent suspended."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
@@ -92,7 +92,7 @@ class Clock:
     """
 
     def __init__(
-        self, machine_s: Callable[[], float] = read_machine_s, steady_s: Callable[[], float] = read_steady_s
+        self, machine_s: Callable[[], float] = read_machine_s, steady_s: Callable[[], float] = monotonic_s
     ) -> None:
         self.is_confirmed = False
         self._machine_s = machine_s
@@ -240,7 +240,7 @@ class Clock:
         """
         with self._lock:
             own = self.read()
-            best = max((own, *others), key=_rate)
+            best = max((own, *others), key=_rank_credibility)
             majority_s = _find_majority_s([own, *others], absent)
             if majority_s is not None:
                 self._set(majority_s)
@@ -299,7 +299,7 @@ class Clock:
         self._held_s = None if abs(base_s - self._seen_s) <= TOLERANCE_S / 2 else base_s
 
 
-def _rate(reading: Reading) -> tuple[bool, bool, float, float]:
+def _rank_credibility(reading: Reading) -> tuple[bool, bool, float, float]:
     """Return a clock's credibility as a sort key. `even_s` only breaks ties, because a restart resets it."""
     return not reading.is_rejected, reading.is_followed and not reading.has_jumped, reading.even_s, reading.agreed_s
 

@@ -10,7 +10,7 @@ def main() -> None:
     gc.set_threshold(100_000)
     from hivemind import deferred_imports, own_packages
 
-    own_packages.put_first()
+    own_packages.install_finder()
     deferred_imports.import_command_libraries()
     from hivemind.cli.main import main as run
 

@@ -25,7 +25,7 @@ from consensus.model.network import Encryption, OverlayMode, range_problem
 from consensus.model.node import normalize_host_name
 from hivemind.own_address import own_address
 from hivemind.secret_files import BadSecretFile, read_secret_file
-from hivemind.settings import DEFAULT_PEER_PORT, FIRST_START, MIN_SECRET_LENGTH, SETTINGS, RateLimits, Setting
+from hivemind.settings import DEFAULT_PEER_PORT, FIRST_START_SETTINGS, MIN_SECRET_LENGTH, SETTINGS, RateLimits, Setting
 from runtime.user_urls import Network
 
 
@@ -117,19 +117,19 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         return self.tls != "off" or self.tls_cert is not None
 
     @property
-    def answers_plain(self) -> bool:
+    def accepts_plain_http(self) -> bool:
         """Whether the API accepts plain HTTP, at least from this machine."""
         return self.tls != "auto" and self.tls_cert is None
 
     @property
     def public_scheme(self) -> str:
         """The URL scheme for other machines to use. It is ``http`` if the API allows that, since that needs no CA."""
-        return "http" if self.answers_plain and self.tls != "required" else "https"
+        return "http" if self.accepts_plain_http and self.tls != "required" else "https"
 
     @property
     def own_url(self) -> str:
         """The API's URL for programs on this machine."""
-        scheme = "http" if self.answers_plain else "https"
+        scheme = "http" if self.accepts_plain_http else "https"
         host = {"0.0.0.0": "127.0.0.1", "::": "[::1]"}.get(self.bind) or (
             f"[{self.bind}]" if ":" in self.bind else self.bind
         )
@@ -267,7 +267,7 @@ def _parse_yaml(setting: Setting, value: Any, origin: str) -> Any:
         return _parse(setting, _file_text(value), origin)
     if isinstance(value, list):
         # For backward compatibility, split an item that contains several comma-separated pairs.
-        items = [part for item in map(str, value) for part in (item.split(",") if _is_joined(item) else [item])]
+        items = [part for item in map(str, value) for part in (item.split(",") if _is_list_of_pairs(item) else [item])]
         entries = [item.partition("=") for item in items if item]
     else:
         entries = [(str(key), "=", item or "") for key, item in value.items()]
@@ -282,7 +282,7 @@ def _parse_yaml(setting: Setting, value: Any, origin: str) -> Any:
     return parsed
 
 
-def _is_joined(item: str) -> bool:
+def _is_list_of_pairs(item: str) -> bool:
     return all("=" in part for part in item.split(",") if part)
 
 
@@ -307,7 +307,7 @@ def _build(values: dict[str, Any]) -> DaemonConfig:
     data_dir = values.setdefault("data_dir", default_data_dir())
     # An existing member ignores the bootstrap and join settings, so the files that they name may be gone.
     is_member = has_identity(data_dir)
-    first_start = tuple(name for name in FIRST_START if name in values)
+    first_start = tuple(name for name in FIRST_START_SETTINGS if name in values)
     for secret in SECRETS:
         path = values.pop(f"{secret}_file", None)
         if path is not None and secret not in values:
@@ -342,13 +342,13 @@ def default_data_dir() -> Path:
     return Path(state_home) / "hivemind"
 
 
-def generated_name(hostname: str) -> str:
+def generate_node_id(hostname: str) -> str:
     """Generate an ID for a node without a configured name: the normalized hostname plus random hex digits."""
     base = normalize_host_name(hostname) or "node"
     return f"{base}-{secrets.token_hex(3)}"
 
 
-def redacted(config: DaemonConfig) -> dict[str, Any]:
+def redact_settings(config: DaemonConfig) -> dict[str, Any]:
     """Return the settings for logging, with secrets redacted."""
     shown = msgspec.structs.asdict(config)
     del shown["first_start"], shown["is_address_automatic"]

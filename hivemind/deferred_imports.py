@@ -17,7 +17,7 @@ from types import ModuleType
 from typing import Any
 
 
-class StandIn(ModuleType):
+class LazyModule(ModuleType):
     """A lazy placeholder for a module that is not a package.
 
     The real module is imported on the first access to an attribute that is not in `given`.
@@ -38,7 +38,7 @@ class StandIn(ModuleType):
         return import_module(self.__name__)
 
 
-class PackageStandIn(StandIn):
+class LazyPackage(LazyModule):
     """A lazy placeholder for a package. Anything but a plain ``import`` of its name loads the real package."""
 
     def __getattr__(self, attribute: str) -> Any:
@@ -49,7 +49,7 @@ class _Unused:
     """A base class for those classes of a library that are never instantiated."""
 
 
-def defer_calls(name: str, *functions: str) -> StandIn:
+def defer_calls(name: str, *functions: str) -> LazyModule:
     """Return a lazy module whose `functions` can be imported by name without loading the real module.
 
     The real module is imported when one of the functions is called.
@@ -58,12 +58,12 @@ def defer_calls(name: str, *functions: str) -> StandIn:
     def defer(function: str) -> Callable[..., Any]:
         return lambda *args, **options: stand_in.__getattr__(function)(*args, **options)
 
-    stand_in = StandIn(name, **{function: defer(function) for function in functions})
+    stand_in = LazyModule(name, **{function: defer(function) for function in functions})
     return stand_in
 
 
 @contextmanager
-def replace_modules(*stand_ins: StandIn, hidden: tuple[str, ...] = ()) -> Iterator[None]:
+def replace_modules(*stand_ins: LazyModule, hidden: tuple[str, ...] = ()) -> Iterator[None]:
     """Within the block, resolve imports to `stand_ins`, and make imports of the modules in `hidden` fail.
 
     Modules that are already imported are not affected.
@@ -89,16 +89,16 @@ def clean_docstring(text: str) -> str:
 def import_command_libraries() -> None:
     """Import the libraries that every CLI command needs, deferring their unused dependencies."""
     with replace_modules(
-        StandIn("inspect", cleandoc=clean_docstring),
+        LazyModule("inspect", cleandoc=clean_docstring),
         # click's messages are never translated, and each one would search the disk for a message catalog.
-        StandIn("gettext", gettext=lambda text: text, ngettext=lambda one, many, count: one if count == 1 else many),
+        LazyModule("gettext", gettext=lambda text: text, ngettext=lambda one, many, count: one if count == 1 else many),
         # Python 3.11's datetime first defines all its classes in Python, and then replaces them with these C versions.
-        StandIn("datetime", **{name: value for name, value in vars(_datetime).items() if name[0] != "_"}),
-        StandIn("threading", local=_thread._local),
-        StandIn("platform", **({"system": lambda: "Linux"} if sys.platform == "linux" else {})),  # for uuid
-        StandIn("ipaddress"),  # for urllib.parse
-        StandIn("selectors"),  # for socket
-        StandIn("msgspec.inspect"),
+        LazyModule("datetime", **{name: value for name, value in vars(_datetime).items() if name[0] != "_"}),
+        LazyModule("threading", local=_thread._local),
+        LazyModule("platform", **({"system": lambda: "Linux"} if sys.platform == "linux" else {})),  # for uuid
+        LazyModule("ipaddress"),  # for urllib.parse
+        LazyModule("selectors"),  # for socket
+        LazyModule("msgspec.inspect"),
         defer_calls("msgspec._json_schema", "schema", "schema_components"),
         # msgspec imports three names from this module, all of which `typing` has since Python 3.11.
         hidden=("typing_extensions",),
@@ -112,7 +112,7 @@ def import_daemon_libraries() -> None:
     # Since Python 3.12, every log record would otherwise query asyncio for the current task.
     vars(import_module("logging"))["logAsyncioTasks"] = False
     # structlog supports asyncio, greenlet, and coloured tracebacks through rich. Our logging uses none of these.
-    with replace_modules(PackageStandIn("asyncio"), hidden=("greenlet", "rich")):
+    with replace_modules(LazyPackage("asyncio"), hidden=("greenlet", "rich")):
         import_module("structlog")
     # werkzeug's package imports its own server and test client. The API uses only its errors and its router.
     with replace_modules(defer_calls("werkzeug.serving", "run_simple"), defer_calls("werkzeug.test", "Client")):
@@ -122,14 +122,14 @@ def import_daemon_libraries() -> None:
         import_module("hypercorn.logging")
     # The API serves HTTP/1.1 in one process. hypercorn uses multiprocessing's event only in type annotations.
     with replace_modules(
-        defer_calls("hypercorn.protocol.h2", "H2Protocol"), StandIn("multiprocessing.synchronize", Event=object)
+        defer_calls("hypercorn.protocol.h2", "H2Protocol"), LazyModule("multiprocessing.synchronize", Event=object)
     ):
         import_module("hypercorn.trio")
     # prometheus_client has an HTTP server of its own, which the daemon never starts.
     with replace_modules(
-        StandIn("http.server", BaseHTTPRequestHandler=_Unused),
-        StandIn("socketserver", ThreadingMixIn=_Unused),
-        StandIn("wsgiref.simple_server", make_server=None, WSGIRequestHandler=object, WSGIServer=object),
+        LazyModule("http.server", BaseHTTPRequestHandler=_Unused),
+        LazyModule("socketserver", ThreadingMixIn=_Unused),
+        LazyModule("wsgiref.simple_server", make_server=None, WSGIRequestHandler=object, WSGIServer=object),
     ):
         import_module("prometheus_client")
     # Only image builds use HTTP/2, and h2's connection loads large tables for header compression.

@@ -24,7 +24,7 @@ def run_interruptible(work: Callable[[*Arguments], Awaitable[T]], *arguments: *A
     return trio.run(work, *arguments)
 
 
-def list_ending_signals() -> tuple[int, ...]:
+def list_termination_signals() -> tuple[int, ...]:
     """Return this platform's termination signals, other than Ctrl-C."""
     import signal
 

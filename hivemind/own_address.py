@@ -13,12 +13,12 @@ import trio
 log = structlog.get_logger()
 
 LOOPBACK = "127.0.0.1"
-_LATE_S = 60.0
+_NETWORK_TIMEOUT_S = 60.0
 """How long to wait for the network at boot.
 
 Switches that run the spanning tree protocol start forwarding packets only after 30 s.
 """
-_LOOK_S = 1.0
+_POLL_S = 1.0
 
 
 def own_address(bind: str) -> str:
@@ -38,10 +38,10 @@ def own_address(bind: str) -> str:
             except OSError:
                 continue
             return str(probe.getsockname()[0])
-    return address_of_card({*routes}) or LOOPBACK
+    return find_physical_address({*routes}) or LOOPBACK
 
 
-def find_link(address: str) -> str | None:
+def find_interface(address: str) -> str | None:
     """Return the name of the network interface that has `address`, or None if none has it, as behind NAT."""
     for name, addresses in psutil.net_if_addrs().items():
         if any(each.address.partition("%")[0] == address for each in addresses):
@@ -50,27 +50,28 @@ def find_link(address: str) -> str | None:
     return None
 
 
-def address_of_card(families: set[int], interfaces: Path = Path("/sys/class/net")) -> str:
+def find_physical_address(families: set[int], interfaces: Path = Path("/sys/class/net")) -> str:
     """Return the first address of a physical network card that is not link-local, or "" if there is none."""
     for name, addresses in psutil.net_if_addrs().items():
         for address in addresses:
-            if address.family in families and _leads_outside(interfaces / name):
+            if address.family in families and _is_physical_interface(interfaces / name):
                 found = ipaddress.ip_address(address.address.partition("%")[0])
                 if not found.is_link_local:
                     return str(found)
     return ""
 
 
-def _leads_outside(interface: Path) -> bool:
+def _is_physical_interface(interface: Path) -> bool:
     """Return whether the interface is a physical network card, or a bridge, bond or VLAN on top of one.
 
     The virtual interfaces of container engines do not count.
     """
-    return (interface / "device").exists() or any(map(_leads_outside, interface.glob("lower_*")))
+    return (interface / "device").exists() or any(map(_is_physical_interface, interface.glob("lower_*")))
 
 
 async def await_network(bind: str, before: str) -> None:
-    """Wait up to `_LATE_S` for the machine to get a non-loopback address. `before` is the node's previous address.
+    """Wait up to `_NETWORK_TIMEOUT_S` for the machine to get a non-loopback address. `before` is the node's previous
+    address.
 
     Services may start before the network is up: Debian's installer configures `allow-hotplug`, with which ifupdown does
     not wait for DHCP. If the node advertised its loopback address, the other nodes could not reach it.
@@ -78,8 +79,8 @@ async def await_network(bind: str, before: str) -> None:
     address = own_address(bind)
     if address != LOOPBACK or bind == LOOPBACK:
         return
-    log.warning("network_missing", address_before=before, waits_s=_LATE_S)
-    with trio.move_on_after(_LATE_S):
+    log.warning("network_missing", address_before=before, waits_s=_NETWORK_TIMEOUT_S)
+    with trio.move_on_after(_NETWORK_TIMEOUT_S):
         while address == LOOPBACK:
-            await trio.sleep(_LOOK_S)
+            await trio.sleep(_POLL_S)
             address = own_address(bind)

@@ -17,7 +17,7 @@ NAMES = frozenset({"api", "consensus", "membership", "runtime"})
 _FOLDER = os.path.dirname(os.path.dirname(__file__))
 
 
-class _Beside:
+class _SiblingPackageFinder:
     """A meta path finder that loads the packages in NAMES from the folder that contains `hivemind`.
 
     It does not subclass `importlib.abc.MetaPathFinder`, because that takes 15 ms to import.
@@ -29,6 +29,6 @@ class _Beside:
         return PathFinder.find_spec(fullname, [_FOLDER], target) if fullname in NAMES else None
 
 
-def put_first() -> None:
+def install_finder() -> None:
     """Install the finder at the front of `sys.meta_path`. Call this before importing any of the packages."""
-    sys.meta_path.insert(0, _Beside())
+    sys.meta_path.insert(0, _SiblingPackageFinder())

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from consensus.model.network import Encryption, OverlayMode, range_problem
 from consensus.model.quantity import memory_bytes
-from runtime.engine.registry_login import place_of
+from runtime.engine.registry_login import normalize_registry_prefix
 from runtime.user_urls import Network
 
 NODE_ID = re.compile(r"[a-z0-9][a-z0-9.-]{0,62}")
@@ -31,34 +31,34 @@ class RateLimits(Struct, frozen=True):
     per_user_per_hour: int = 1000
 
 
-def _text(value: str) -> str:
+def _parse_text(value: str) -> str:
     if not value:
         raise ValueError
     return value
 
 
-def _command(value: str) -> tuple[str, ...]:
+def _parse_command(value: str) -> tuple[str, ...]:
     words = tuple(shlex.split(value))
     if not words or "\0" in value:
         raise ValueError
     return words
 
 
-def _port(value: str) -> int:
+def _parse_port(value: str) -> int:
     port = int(value)
     if not 1 <= port <= 65535:
         raise ValueError
     return port
 
 
-def _seconds(value: str) -> float:
+def _parse_seconds(value: str) -> float:
     seconds = float(value.removesuffix("s"))
     if not seconds >= 0:
         raise ValueError
     return seconds
 
 
-def _boolean(value: str) -> bool:
+def _parse_boolean(value: str) -> bool:
     if value.lower() not in ("true", "on", "yes", "1", "false", "off", "no", "0"):
         raise ValueError
     return value.lower() in ("true", "on", "yes", "1")
@@ -75,7 +75,7 @@ def _reserve(parse: Callable[[str], int]) -> Callable[[str], int | str]:
     return parse_reserve
 
 
-def _size(value: str) -> int:
+def _parse_size(value: str) -> int:
     """Parse a memory size of at least 1 MiB. A smaller value is probably megabytes with the unit left out."""
     if (size := memory_bytes(value)) < 1 << 20:
         raise ValueError
@@ -88,7 +88,7 @@ def _pool_size(value: str) -> int:
     return size
 
 
-def _address(value: str) -> str:
+def _parse_address(value: str) -> str:
     return str(ipaddress.ip_address(value))
 
 
@@ -107,7 +107,7 @@ def _one_of(*choices: str) -> Callable[[str], str]:
     return parse
 
 
-def _seed(value: str) -> tuple[str, int]:
+def _parse_seed(value: str) -> tuple[str, int]:
     """Parse a seed node's address: HOST, HOST:PORT, [IPV6]:PORT or a bare IPv6 address."""
     host, colon, port = value.rpartition(":")
     if not colon or "]" in port or (":" in host and "]" not in host):
@@ -115,7 +115,7 @@ def _seed(value: str) -> tuple[str, int]:
     host = host.strip("[]")
     if "/" in host or (":" in host and not _is_ipv6(host)):
         raise ValueError
-    return _text(host), _port(port)
+    return _parse_text(host), _parse_port(port)
 
 
 def _is_ipv6(host: str) -> bool:
@@ -125,20 +125,20 @@ def _is_ipv6(host: str) -> bool:
         return False
 
 
-def _seeds(value: str) -> tuple[tuple[str, int], ...]:
-    return tuple(_seed(part.strip()) for part in value.split(",") if part.strip())
+def _parse_seeds(value: str) -> tuple[tuple[str, int], ...]:
+    return tuple(_parse_seed(part.strip()) for part in value.split(",") if part.strip())
 
 
-def _label(key: str, text: str) -> tuple[str, str]:
+def _parse_label(key: str, text: str) -> tuple[str, str]:
     if not LABEL_KEY.fullmatch(key.strip()) or len(text) > 256:
         raise ValueError
     return key.strip(), text
 
 
-def _helper(place: str, name: str) -> tuple[str, str]:
+def _parse_helper(place: str, name: str) -> tuple[str, str]:
     if not place.strip() or not HELPER_NAME.fullmatch(name.rstrip()):
         raise ValueError
-    return place_of(place.strip()), name.rstrip()
+    return normalize_registry_prefix(place.strip()), name.rstrip()
 
 
 def _pairs(parse_pair: Callable[[str, str], tuple[str, str]]) -> Callable[[str], dict[str, str]]:
@@ -160,24 +160,24 @@ def _rate_limit(value: str) -> RateLimits | None:
     return RateLimits(int(match[1]), int(match[2]))
 
 
-_A_RANGE = "a private IPv4 range such as 10.246.0.0/16, a /24 or larger"
+_EXPECTED_RANGE = "a private IPv4 range such as 10.246.0.0/16, a /24 or larger"
 
 
-def _range(value: str) -> str:
+def _parse_range(value: str) -> str:
     if ":" in value or range_problem(value, ()) is not None:
         raise ValueError
     return value
 
 
-def _networks(value: str) -> tuple[Network, ...]:
+def _parse_networks(value: str) -> tuple[Network, ...]:
     return tuple(ipaddress.ip_network(part.strip(), strict=False) for part in value.split(",") if part.strip())
 
 
-def _origins(value: str) -> frozenset[str]:
-    return frozenset(_origin(part.strip().lower()) for part in value.split(",") if part.strip())
+def _parse_origins(value: str) -> frozenset[str]:
+    return frozenset(_parse_origin(part.strip().lower()) for part in value.split(",") if part.strip())
 
 
-def _origin(value: str) -> str:
+def _parse_origin(value: str) -> str:
     """Normalize an origin to the form that browsers send: no path, and no default port."""
     match = re.fullmatch(r"(https?)://([^/?#@\s]+?)(:\d+)?/?", value)
     if match is None:
@@ -222,7 +222,7 @@ class Setting(Struct, frozen=True):
     @property
     def field(self) -> str:
         """The name of the corresponding DaemonConfig field. Durations have the suffix `_s` there."""
-        return self.name + "_s" if self.parse is _seconds else _FIELDS.get(self.name, self.name)
+        return self.name + "_s" if self.parse is _parse_seconds else _FIELDS.get(self.name, self.name)
 
 
 _FIELDS = {"label": "labels", "credential_helper": "credential_helpers"}
@@ -243,22 +243,22 @@ SETTINGS: tuple[Setting, ...] = (
         "a size of at least 256Mi, such as 100G",
         "Maximum size of the storage pool's file (default: until its disk is nearly full).",
     ),
-    Setting("bind", _address, "an IP address", "Address to listen on."),
+    Setting("bind", _parse_address, "an IP address", "Address to listen on."),
     Setting(
         "advertise",
-        _address,
+        _parse_address,
         "an IP address",
         "Address that other nodes connect to (default: from the default route, or a network interface).",
     ),
-    Setting("api_port", _port, "a port (1-65535)", "API port (TCP)."),
-    Setting("peer_port", _port, "a port (1-65535)", "Port for gossip (UDP) and the peer channel (TCP)."),
-    Setting("registry_port", _port, "a port (1-65535)", "Port of the image registry, on loopback only (TCP)."),
-    Setting("join", _seeds, "HOST or HOST:PORT", "Address of a member to join or find.", repeatable=True),
-    Setting("token", _text, "a join token (hm1.…)", "Join token.", env="HIVEMIND_JOIN_TOKEN"),
+    Setting("api_port", _parse_port, "a port (1-65535)", "API port (TCP)."),
+    Setting("peer_port", _parse_port, "a port (1-65535)", "Port for gossip (UDP) and the peer channel (TCP)."),
+    Setting("registry_port", _parse_port, "a port (1-65535)", "Port of the image registry, on loopback only (TCP)."),
+    Setting("join", _parse_seeds, "HOST or HOST:PORT", "Address of a member to join or find.", repeatable=True),
+    Setting("token", _parse_text, "a join token (hm1.…)", "Join token.", env="HIVEMIND_JOIN_TOKEN"),
     Setting("token_file", Path, "a readable file", "File with the join token."),
     Setting(
         "cluster_secret",
-        _text,
+        _parse_text,
         "a secret of 32 characters or more, as `openssl rand -hex 32` prints",
         "Secret for bootstrapping a cluster from several machines: give each the same secret and the same --join list,"
         " including itself.",
@@ -273,7 +273,7 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("docker_host", _docker_host, "unix:///… or tcp://…", "Address of the Docker engine."),
     Setting(
         "reserved_memory",
-        _reserve(_size),
+        _reserve(_parse_size),
         "auto, off, or a size such as 512M",
         "Memory reserved for the daemon, the engine and the system.",
     ),
@@ -284,26 +284,32 @@ SETTINGS: tuple[Setting, ...] = (
         "Processes and threads reserved for the daemon, the engine and the system.",
     ),
     Setting(
-        "label", _pairs(_label), "key=value", "Node label.", env="HIVEMIND_LABELS", repeatable=True, parse_pair=_label
+        "label",
+        _pairs(_parse_label),
+        "key=value",
+        "Node label.",
+        env="HIVEMIND_LABELS",
+        repeatable=True,
+        parse_pair=_parse_label,
     ),
     Setting(
         "credential_helper",
-        _pairs(_helper),
+        _pairs(_parse_helper),
         "HOST=NAME, for the program docker-credential-NAME",
         "Credential helper for an image registry, such as 1234.dkr.ecr.eu-west-1.amazonaws.com=ecr-login.",
-        parse_pair=_helper,
+        parse_pair=_parse_helper,
         repeatable=True,
     ),
-    Setting("trivy", _text, "a program, or off", "Trivy executable for image scans (default: `trivy` in PATH)."),
+    Setting("trivy", _parse_text, "a program, or off", "Trivy executable for image scans (default: `trivy` in PATH)."),
     Setting(
         "trivy_db_repository",
-        _text,
+        _parse_text,
         "a repository, or off",
         "Source of Trivy's vulnerability database; off: copy it to DATA_DIR/trivy/db yourself.",
     ),
     Setting(
         "trivy_java_db_repository",
-        _text,
+        _parse_text,
         "a repository, or off",
         "Source of Trivy's Java database (default: next to the vulnerability database); off: copy it to"
         " DATA_DIR/trivy/java-db yourself.",
@@ -311,27 +317,27 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("rate_limit", _rate_limit, "off, or N/minute,M/hour", "API rate limits per address and per user."),
     Setting(
         "trusted_proxies",
-        _networks,
+        _parse_networks,
         "addresses and networks",
         "Trusted reverse proxies, whose Forwarded or X-Forwarded-For header identifies the client.",
         repeatable=True,
     ),
     Setting(
         "allowed_targets",
-        _networks,
+        _parse_networks,
         "addresses and networks",
         "Local and link-local addresses that user-supplied URLs may reach: charts, webhooks, git, storage.",
         repeatable=True,
     ),
     Setting(
         "cors_origins",
-        _origins,
+        _parse_origins,
         "origins, as https://app.example.com",
         "Origins that may call the API from a browser (CORS).",
         repeatable=True,
     ),
-    Setting("leader_wait", _seconds, "seconds", "How long a request waits for a leader before it fails (503)."),
-    Setting("token_key_lifetime", _seconds, "seconds", "Rotation age of the token signing key (30 days)."),
+    Setting("leader_wait", _parse_seconds, "seconds", "How long a request waits for a leader before it fails (503)."),
+    Setting("token_key_lifetime", _parse_seconds, "seconds", "Rotation age of the token signing key (30 days)."),
     Setting(
         "tls",
         _one_of("optional", "required", "auto", "off"),
@@ -342,7 +348,7 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("tls_cert", Path, "a PEM file", "API certificate chain; reloaded when it changes."),
     Setting("tls_key", Path, "a PEM file", "Private key of the API certificate."),
     Setting("tls_client_ca", Path, "a PEM file", "Require client certificates from this CA (mutual TLS)."),
-    Setting("admin_password", _text, "a password", "Admin password of a new cluster (default: generated)."),
+    Setting("admin_password", _parse_text, "a password", "Admin password of a new cluster (default: generated)."),
     Setting("admin_password_file", Path, "a readable file", "File with the admin password."),
     Setting(
         "log_level",
@@ -354,27 +360,38 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("preset", _one_of("lan", "wan", "local"), "lan, wan or local", "Failure detection timings."),
     Setting("overlay", OverlayMode, "vxlan, host-gw or off", "How packets reach containers on other nodes."),
     Setting("overlay_encryption", Encryption, "wireguard or off", "Encryption between nodes of a new cluster."),
-    Setting("overlay_range", _range, _A_RANGE, "Container address range of a new cluster (default: a free one)."),
-    Setting("service_range", _range, _A_RANGE, "Service address range of a new cluster (default: a free one)."),
-    Setting("restart_grace", _seconds, "seconds", "How long containers stay assigned to a restarting node."),
-    Setting("lost_after", _seconds, "seconds", "How long a suspected node must be silent before it counts as lost."),
-    Setting("voter_grace", _seconds, "seconds", "How long a lost voter keeps its vote before it is replaced."),
-    Setting("deploy_watch", _seconds, "seconds", "How long new replicas must keep running before a deploy succeeds."),
+    Setting(
+        "overlay_range",
+        _parse_range,
+        _EXPECTED_RANGE,
+        "Container address range of a new cluster (default: a free one).",
+    ),
+    Setting(
+        "service_range", _parse_range, _EXPECTED_RANGE, "Service address range of a new cluster (default: a free one)."
+    ),
+    Setting("restart_grace", _parse_seconds, "seconds", "How long containers stay assigned to a restarting node."),
+    Setting(
+        "lost_after", _parse_seconds, "seconds", "How long a suspected node must be silent before it counts as lost."
+    ),
+    Setting("voter_grace", _parse_seconds, "seconds", "How long a lost voter keeps its vote before it is replaced."),
+    Setting(
+        "deploy_watch", _parse_seconds, "seconds", "How long new replicas must keep running before a deploy succeeds."
+    ),
     Setting(
         "reboot_command",
-        _command,
+        _parse_command,
         "a program and its arguments",
         "Command that `node reboot` runs (default: `systemctl reboot` if the daemon is the systemd service).",
     ),
     Setting(
         "offline_start_after",
-        _seconds,
+        _parse_seconds,
         "seconds",
         "How long to wait for a leader before starting this node's containers.",
     ),
     Setting(
         "safe_mode",
-        _boolean,
+        _parse_boolean,
         "true or false",
         "Safe mode: run only the Raft log, gossip and the API, and leave containers untouched, so that an object can"
         " be deleted.",
@@ -382,7 +399,7 @@ SETTINGS: tuple[Setting, ...] = (
     ),
 )
 
-FIRST_START = (
+FIRST_START_SETTINGS = (
     *("join", "token", "token_file", "cluster_secret", "cluster_secret_file"),
     *("admin_password", "admin_password_file"),
     *("overlay_encryption", "overlay_range", "service_range"),

@@ -95,7 +95,7 @@ class AntiEntropy:
             if peer == self._own_name:
                 self._effects.append(JoinOutcome(peer, "this is the member's own name"))
             else:
-                self._ask(JoinExchange(peer), now_s)
+                self._start_exchange(JoinExchange(peer), now_s)
 
     def tick(self, now_s: float) -> None:
         """Exchange state with one random live member, and start the next interval."""
@@ -107,7 +107,7 @@ class AntiEntropy:
         """Exchange state with one random live member now."""
         others = [m.name for m in self._table.live() if m.name != self._own_name]
         if others:
-            self._ask(SyncExchange(others[self._rng.randrange(len(others))]), now_s)
+            self._start_exchange(SyncExchange(others[self._rng.randrange(len(others))]), now_s)
 
     def reconnect_tick(self, now_s: float) -> None:
         """Occasionally start a push-pull with a random dead member, and schedule the next tick.
@@ -117,7 +117,7 @@ class AntiEntropy:
         self._effects.append(StartTimer(ReconnectTick(), self._config.reconnect_interval_s))
         dead = [m.name for m in self._table.members.values() if m.state is MemberState.DEAD]
         if dead and self._rng.random() * self._table.live_count() < len(dead):
-            self._ask(SyncExchange(dead[self._rng.randrange(len(dead))]), now_s)
+            self._start_exchange(SyncExchange(dead[self._rng.randrange(len(dead))]), now_s)
 
     def contact(self, name: str, now_s: float) -> None:
         """Start a push-pull with a dead member that the application has had contact with.
@@ -129,13 +129,13 @@ class AntiEntropy:
             return
         if now_s >= self._met_s.get(name, -math.inf) + self._config.probe_interval_s:
             self._met_s[name], self._retries[name] = now_s, CONTACT_RETRIES
-            self._ask(SyncExchange(name), now_s)
+            self._start_exchange(SyncExchange(name), now_s)
 
     def contact_again(self, name: str, now_s: float) -> None:
         """Retry the push-pull started by `contact`, if the member is still considered dead."""
         member = self._table.get(name)
         if member is not None and member.state is MemberState.DEAD:
-            self._ask(SyncExchange(name), now_s)
+            self._start_exchange(SyncExchange(name), now_s)
 
     def forget(self, name: str) -> None:
         """Drop the retry state of a reaped member."""
@@ -144,7 +144,7 @@ class AntiEntropy:
 
     def received(self, number: int, peer: str, body: PushPull, now_s: float) -> None:
         """Handle a push-pull request: merge the peer's state and respond with the local state."""
-        reason = self._objection(peer, body)
+        reason = self._rejection_reason(peer, body)
         if reason is not None:
             self._effects.append(AnswerExchange(number, Refusal(reason)))
             return
@@ -162,7 +162,7 @@ class AntiEntropy:
         elif not isinstance(body, PushPull):
             error = "the response is not a push-pull"
         else:
-            error = self._objection(token.peer, body)
+            error = self._rejection_reason(token.peer, body)
             if error is None and not any(record.name == self._own_name for record in body.members):
                 error = f"{token.peer} did not accept this member"
             if error is None:
@@ -182,7 +182,7 @@ class AntiEntropy:
             self._retries[token.peer] -= 1
             self._effects.append(StartTimer(ContactRetry(token.peer), self._config.probe_interval_s))
 
-    def _ask(self, token: JoinExchange | SyncExchange, now_s: float) -> None:
+    def _start_exchange(self, token: JoinExchange | SyncExchange, now_s: float) -> None:
         self._effects.append(
             Exchange(token, token.peer, PUSH_PULL_EXCHANGE, self._state(now_s), self._config.exchange_timeout_s)
         )
@@ -211,7 +211,7 @@ class AntiEntropy:
             and (floor := self._table.floor(record.name)) is not None
         ]
 
-    def _objection(self, peer: str, body: PushPull) -> str | None:
+    def _rejection_reason(self, peer: str, body: PushPull) -> str | None:
         """Return the reason to reject the peer's state, or None if it is acceptable."""
         try:
             check_overlap(body.lowest_version, body.highest_version)

@@ -67,11 +67,11 @@ class Subscription:
             # The subscriber has not seen the state between the two changes.
             change = msgspec.structs.replace(change, previous=waiting.previous)
         if isinstance(change, UserEventHeard):
-            self._make_room_for_an_event()
+            self._evict_oldest_event_if_full()
         self._pending[subject] = change
         self._arrived.set()
 
-    def _make_room_for_an_event(self) -> None:
+    def _evict_oldest_event_if_full(self) -> None:
         self._events_waiting += 1
         if self._events_waiting > MAX_EVENTS_WAITING:
             oldest = next(subject for subject in self._pending if subject[0] == "event")

@@ -111,8 +111,8 @@ class Coordinates:
         round_trips = self._round_trips.setdefault(name, deque(maxlen=MEDIAN_SAMPLES))
         round_trips.append(rtt_s)
         usual_s = max(ZERO_DISTANCE_S, sorted(round_trips)[len(round_trips) // 2])
-        self._approach(there, usual_s)
-        self._adjust(there, usual_s)
+        self._update_vivaldi(there, usual_s)
+        self._update_adjustment(there, usual_s)
         self._settle()
         packed = self.own.packed()
         if Coordinate.unpacked(packed) is None:
@@ -126,7 +126,7 @@ class Coordinates:
         self._others.pop(name, None)
         self._round_trips.pop(name, None)
 
-    def _approach(self, there: Coordinate, rtt_s: float) -> None:
+    def _update_vivaldi(self, there: Coordinate, rtt_s: float) -> None:
         """Apply one Vivaldi update step (figure 3 of the paper)."""
         distance_s = self.own.raw_distance_s(there)
         wrongness = abs(distance_s - rtt_s) / rtt_s
@@ -136,7 +136,7 @@ class Coordinates:
         self.own = msgspec.structs.replace(self.own, error=error)
         self._push(there, MOVE_GAIN * weight * (rtt_s - distance_s))
 
-    def _adjust(self, there: Coordinate, rtt_s: float) -> None:
+    def _update_adjustment(self, there: Coordinate, rtt_s: float) -> None:
         self._residuals.append(rtt_s - self.own.raw_distance_s(there))
         adjustment_s = sum(self._residuals) / (2 * ADJUSTMENT_SAMPLES)
         self.own = msgspec.structs.replace(self.own, adjustment_s=adjustment_s)

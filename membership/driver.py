@@ -144,7 +144,7 @@ class Membership:
                     self._handle(early)
                 nursery.start_soon(self._send_packets)
                 nursery.start_soon(self._receive_packets)
-                nursery.start_soon(self._timers.run, self._fire, self._catch_up)
+                nursery.start_soon(self._timers.run, self._fire, self._drain_packets)
                 task_status.started()
                 await trio.sleep_forever()
             finally:
@@ -178,7 +178,7 @@ class Membership:
 
         Raises `NotRunning`.
         """
-        self._running()
+        self._require_nursery()
         chosen = {peer.name: peer for peer in peers}
         joining = self._joins.begin(chosen)
         try:
@@ -205,7 +205,7 @@ class Membership:
 
         Raises `NotRunning`.
         """
-        self._running()
+        self._require_nursery()
         self._handle(Leave())
         with trio.move_on_after(timeout_s):
             await self._leave_spread.wait()
@@ -225,7 +225,7 @@ class Membership:
 
         `name` follows the same rules as a member name. Raises `MetaTooLarge`, `CodecError` or `NotRunning`.
         """
-        self._running()
+        self._require_nursery()
         self._handle(SendEvent(name, payload))
 
     def distance_s(self, one: str, other: str) -> float | None:
@@ -243,7 +243,7 @@ class Membership:
 
         Members in `without` are skipped. The report gives the reason for each member that failed. Raises `NotRunning`.
         """
-        self._running()
+        self._require_nursery()
         live = [member.name for member in self._swim.table.live() if member.name not in without]
         return await self._key_distribution.change(operation, key, members=live, timeout_s=timeout_s)
 
@@ -253,12 +253,12 @@ class Membership:
         `kind` is one of `membership.EXCHANGE_KINDS`. It is not needed here, because the payload has its own type.
         """
         await trio.lowlevel.checkpoint()
-        self._running()
+        self._require_nursery()
         body = decode_exchange(payload)
         if isinstance(body, KeyRequest):
             return encode_exchange(await self._key_distribution.serve(body))
         if isinstance(body, PushPull):
-            self._note_keys(peer, body, joining=False)
+            self._check_peer_keys(peer, body, joining=False)
         self._exchanges_served += 1
         number = self._exchanges_served
         self._handle(ExchangeReceived(number, peer, body))
@@ -268,7 +268,7 @@ class Membership:
         """Return a snapshot of this member's metrics."""
         return snapshot(self._swim, self._traffic)
 
-    def _running(self) -> trio.Nursery:
+    def _require_nursery(self) -> trio.Nursery:
         if self._nursery is None:
             raise NotRunning("Membership.run is not in progress")
         return self._nursery
@@ -293,7 +293,7 @@ class Membership:
             case StartTimer():
                 self._timers.start(effect.timer, effect.delay_s)
             case Exchange():
-                self._running().start_soon(self._ask, effect)
+                self._require_nursery().start_soon(self._run_exchange, effect)
             case AnswerExchange():
                 self._answers[effect.number] = effect.body
             case JoinOutcome():
@@ -328,7 +328,7 @@ class Membership:
                     "member_name_conflict", member=change.name, believed=change.believed, claimed=change.claimed
                 )
 
-    async def _ask(self, question: Exchange) -> None:
+    async def _run_exchange(self, question: Exchange) -> None:
         """Perform an `Exchange` effect, and pass the response or an `ExchangeFailed` to the state machine."""
         answer: Input
         try:
@@ -339,7 +339,7 @@ class Membership:
             if isinstance(body, Refusal):
                 raise ExchangeRefused(body.reason)
             if isinstance(body, PushPull):
-                self._note_keys(question.name, body, joining=isinstance(question.token, JoinExchange))
+                self._check_peer_keys(question.name, body, joining=isinstance(question.token, JoinExchange))
             answer = ExchangeAnswered(question.token, body)
         except Exception as error:
             answer = ExchangeFailed(question.token, str(error) or type(error).__name__)
@@ -351,12 +351,12 @@ class Membership:
             body = self._key_distribution.sign(body)
         return encode_exchange(body)
 
-    def _note_keys(self, peer: str, state: PushPull, *, joining: bool) -> None:
+    def _check_peer_keys(self, peer: str, state: PushPull, *, joining: bool) -> None:
         """Arrange to fetch the peer's keys if this member missed a key rotation while offline or partitioned."""
         if joining and self._key_distribution.differs(state):
             self._other_keys.add(peer)
         elif not joining and self._key_distribution.is_behind(state):
-            self._running().start_soon(self._catch_up_with_keys, peer)
+            self._require_nursery().start_soon(self._catch_up_with_keys, peer)
 
     async def _send_packets(self) -> None:
         async for effect in self._outbox:
@@ -375,7 +375,7 @@ class Membership:
         while True:
             self._received(*await self._packets.receive())
 
-    def _catch_up(self) -> None:
+    def _drain_packets(self) -> None:
         """Handle the packets that arrived while the process was paused."""
         for _ in range(MOST_CAUGHT_UP):
             arrived = self._packets.receive_nowait()

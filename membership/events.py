@@ -27,7 +27,7 @@ MAX_QUEUED = 1024
 """Capacity of the event gossip queue. Excess events spread only by push-pull."""
 
 
-class _Received:
+class _DedupWindow:
     """Sliding window of the event numbers received from one author: the latest number and a bitmap."""
 
     def __init__(self, epoch: int) -> None:
@@ -38,7 +38,9 @@ class _Received:
     def add(self, number: int) -> bool:
         """Record an event number, and return whether it is new."""
         if number > self.newest:
-            self.bits = ((self.bits << (number - self.newest)) | 1) & ((1 << WINDOW) - 1) if self._near(number) else 1
+            self.bits = (
+                ((self.bits << (number - self.newest)) | 1) & ((1 << WINDOW) - 1) if self._is_in_window(number) else 1
+            )
             self.newest = number
             return True
         behind = self.newest - number
@@ -47,7 +49,7 @@ class _Received:
         self.bits |= 1 << behind
         return True
 
-    def _near(self, number: int) -> bool:
+    def _is_in_window(self, number: int) -> bool:
         return number - self.newest < WINDOW
 
 
@@ -60,14 +62,14 @@ class EventBoard:
         self._table = table
         self._queue = queue
         self._effects = effects
-        self._received: dict[str, _Received] = {}
+        self._received: dict[str, _DedupWindow] = {}
         self._recent: dict[tuple[str, int, int], tuple[float, UserEvent]] = {}
 
     def send(self, name: str, payload: bytes, now_s: float) -> None:
         """Send an event to all members, including this one."""
         self._number += 1
         epoch = self._table.members[self._own_name].incarnation
-        received = self._received.setdefault(self._own_name, _Received(epoch))
+        received = self._received.setdefault(self._own_name, _DedupWindow(epoch))
         event = UserEvent(self._own_name, received.epoch, self._number, name, payload)
         received.add(self._number)
         self._spread(event, now_s)
@@ -86,7 +88,7 @@ class EventBoard:
             return
         received = self._received.get(event.author)
         if received is None or event.epoch > received.epoch:
-            received = self._received[event.author] = _Received(event.epoch)
+            received = self._received[event.author] = _DedupWindow(event.epoch)
         if event.epoch == received.epoch and received.add(event.number) and publish:
             self._spread(event, now_s)
             self._effects.append(UserEventHeard(event))

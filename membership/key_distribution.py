@@ -104,13 +104,15 @@ class KeyDistribution:
     ) -> KeyReport:
         """Run a key operation on all `members`. USE and REMOVE start only if every member is ready."""
         if operation in (KeyOperation.USE, KeyOperation.REMOVE):
-            before = await self._ask_all(KeyOperation.LIST, b"", members=members, timeout_s=timeout_s)
-            unready = {name: why for name, ring in before.rings.items() if (why := _why_not(operation, key, ring))}
+            before = await self._send_to_all(KeyOperation.LIST, b"", members=members, timeout_s=timeout_s)
+            unready = {
+                name: why for name, ring in before.rings.items() if (why := _unsafe_reason(operation, key, ring))
+            }
             if before.failed or unready:
                 return KeyReport({}, dict(sorted({**before.failed, **unready}.items())), begun=False)
-        return await self._ask_all(operation, key, members=members, timeout_s=timeout_s)
+        return await self._send_to_all(operation, key, members=members, timeout_s=timeout_s)
 
-    async def _ask_all(
+    async def _send_to_all(
         self, operation: KeyOperation, key: bytes, *, members: Iterable[str], timeout_s: float
     ) -> KeyReport:
         rings: dict[str, tuple[str, ...]] = {}
@@ -122,9 +124,9 @@ class KeyDistribution:
             async with limit:
                 try:
                     answer = await (
-                        self.serve(request) if name == self._own_name else self._ask(name, request, timeout_s)
+                        self.serve(request) if name == self._own_name else self._send_request(name, request, timeout_s)
                     )
-                    rings[name] = tuple(print_.hex() for print_ in _accepted(answer).keys)
+                    rings[name] = tuple(print_.hex() for print_ in _expect_key_response(answer).keys)
                 except Exception as error:
                     # Any error of a stream to one member goes into the report.
                     failed[name] = str(error) or type(error).__name__
@@ -139,12 +141,12 @@ class KeyDistribution:
 
         Raises `KeyringError`, and any stream error.
         """
-        answer = _accepted(await self._ask(peer, KeyRequest(KeyOperation.FETCH, b""), timeout_s))
+        answer = _expect_key_response(await self._send_request(peer, KeyRequest(KeyOperation.FETCH, b""), timeout_s))
         if answer.keys and answer.keys[0] != self._keyring.used and answer.generation >= self._keyring.generation:
             self._keyring.replace(answer.keys, answer.generation)
-            await self._saved()
+            await self._save_keyring()
 
-    async def _ask(self, name: str, request: KeyRequest, timeout_s: float) -> ExchangeBody:
+    async def _send_request(self, name: str, request: KeyRequest, timeout_s: float) -> ExchangeBody:
         payload = await self._exchange.exchange(name, KEYS_EXCHANGE, encode_exchange(request), timeout_s=timeout_s)
         return decode_exchange(payload)
 
@@ -159,14 +161,14 @@ class KeyDistribution:
                     self._keyring.remove(request.key)
             case KeyOperation.LIST | KeyOperation.FETCH:
                 return
-        await self._saved()
+        await self._save_keyring()
 
-    async def _saved(self) -> None:
+    async def _save_keyring(self) -> None:
         if self._save is not None:
             await self._save(self._keyring)
 
 
-def _why_not(operation: KeyOperation, key: bytes, ring: Sequence[str]) -> str:
+def _unsafe_reason(operation: KeyOperation, key: bytes, ring: Sequence[str]) -> str:
     """Return why the operation would make a member with these keys lose packets, or "" if it is safe."""
     if operation is KeyOperation.USE and fingerprint(key) not in ring:
         return "install the key before using it"
@@ -175,7 +177,7 @@ def _why_not(operation: KeyOperation, key: bytes, ring: Sequence[str]) -> str:
     return ""
 
 
-def _accepted(answer: ExchangeBody) -> KeyAnswer:
+def _expect_key_response(answer: ExchangeBody) -> KeyAnswer:
     match answer:
         case KeyAnswer():
             return answer

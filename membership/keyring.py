@@ -20,7 +20,7 @@ SEAL_BYTES = SecretBox.NONCE_SIZE + SecretBox.MACBYTES
 MAX_KEYS = 8
 
 
-class _Kept(msgspec.Struct, frozen=True):
+class _StoredKeyring(msgspec.Struct, frozen=True):
     keys: tuple[bytes, ...]
     generation: int = 0
 
@@ -103,13 +103,13 @@ class Keyring:
 
     def serialise(self) -> bytes:
         """Encode the keyring, with its secret keys."""
-        return msgspec.msgpack.encode(_Kept(self.keys, self._generation))
+        return msgspec.msgpack.encode(_StoredKeyring(self.keys, self._generation))
 
     @staticmethod
     def deserialise(data: bytes) -> Keyring:
         """Decode a keyring. Raises KeyringError."""
         try:
-            kept = msgspec.msgpack.decode(data, type=_Kept | tuple[bytes, ...])
+            kept = msgspec.msgpack.decode(data, type=_StoredKeyring | tuple[bytes, ...])
         except msgspec.MsgspecError as error:
             raise KeyringError(f"not a keyring: {error}") from error
-        return Keyring(kept.keys, kept.generation) if isinstance(kept, _Kept) else Keyring(kept)
+        return Keyring(kept.keys, kept.generation) if isinstance(kept, _StoredKeyring) else Keyring(kept)

@@ -95,9 +95,9 @@ class FailureDetector:
         self._probe = _Probe(self._next_sequence(), target, now_s, now_s + timeout_s)
         self._counters.probes += 1
         self._writer.send(target.endpoint, name, Ping(self._probe.sequence, name))
-        self._start(DirectProbeTimeout(self._probe.sequence), self._patience_s(timeout_s))
+        self._start(DirectProbeTimeout(self._probe.sequence), self._direct_ack_timeout_s(timeout_s))
 
-    def _patience_s(self, timeout_s: float) -> float:
+    def _direct_ack_timeout_s(self, timeout_s: float) -> float:
         """Return how long to wait for a direct ack before asking helpers."""
         usual_s = self._round_trips.usual_s
         if usual_s is None:

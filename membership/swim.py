@@ -191,9 +191,9 @@ class Swim:
         match event:
             case PacketReceived():
                 for message in event.packet.messages:
-                    self._hear(message, event.source, event.packet.sender, now_s)
+                    self._handle_message(message, event.source, event.packet.sender, now_s)
             case TimerFired():
-                self._timer(event.timer, now_s)
+                self._handle_timer(event.timer, now_s)
             case Start():
                 self._start(now_s)
             case Join():
@@ -215,7 +215,7 @@ class Swim:
             case ExchangeReceived():
                 self._exchange_received(event, now_s)
             case ExchangeAnswered():
-                self._exchange_answered(event.token, event.body, now_s)
+                self._handle_exchange_response(event.token, event.body, now_s)
             case ExchangeFailed():
                 if not isinstance(event.token, ProbeExchange):
                     self._anti_entropy.failed(event.token, event.reason)
@@ -238,10 +238,10 @@ class Swim:
         ):
             self._effects.append(StartTimer(tick, interval_s * self._rng.random()))
 
-    def _hear(self, message: Message, source: Address, sender: str, now_s: float) -> None:
+    def _handle_message(self, message: Message, source: Address, sender: str, now_s: float) -> None:
         match message:
             case Suspect() | Dead() if message.name == self.name and message.accuser == sender:
-                self._accused_by(message, source, sender, now_s)
+                self._handle_direct_accusation(message, source, sender, now_s)
             case Alive() | Suspect() | Dead() | Left():
                 self._view.hear(message, now_s)
             case Vitals():
@@ -259,7 +259,7 @@ class Swim:
             case _:
                 assert_never(message)
 
-    def _accused_by(self, claim: Suspect | Dead, source: Address, sender: str, now_s: float) -> None:
+    def _handle_direct_accusation(self, claim: Suspect | Dead, source: Address, sender: str, now_s: float) -> None:
         """Handle a claim that this member is suspect or dead, received directly from the accuser.
 
         If the claim was already refuted, the accuser missed the refutation, so send it again.
@@ -270,7 +270,7 @@ class Swim:
         else:
             self._view.hear(claim, now_s)
 
-    def _timer(self, timer: Timer, now_s: float) -> None:
+    def _handle_timer(self, timer: Timer, now_s: float) -> None:
         match timer:
             case ProbePeriod():
                 self._detector.next_period(now_s)
@@ -319,7 +319,7 @@ class Swim:
                 body = Refusal("expected a request, got a response")
         self._effects.append(AnswerExchange(event.number, body))
 
-    def _exchange_answered(self, token: ExchangeToken, body: ExchangeBody, now_s: float) -> None:
+    def _handle_exchange_response(self, token: ExchangeToken, body: ExchangeBody, now_s: float) -> None:
         if not isinstance(token, ProbeExchange):
             self._anti_entropy.answered(token, body, now_s)
         elif isinstance(body, StreamAck):

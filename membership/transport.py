@@ -47,12 +47,12 @@ class StreamExchange(Protocol):
         ...
 
 
-_MAPPED = "::ffff:"
+_IPV4_MAPPED_PREFIX = "::ffff:"
 """The prefix of IPv4 addresses on an IPv6 socket (RFC 4291 §2.5.5.2)."""
 
 
-def _plain(source: tuple[str, int]) -> Address:
-    return source[0].removeprefix(_MAPPED) if "." in source[0] else source[0], source[1]
+def _unmap_ipv4(source: tuple[str, int]) -> Address:
+    return source[0].removeprefix(_IPV4_MAPPED_PREFIX) if "." in source[0] else source[0], source[1]
 
 
 class UdpTransport:
@@ -93,7 +93,7 @@ class UdpTransport:
         """See `PacketTransport`."""
         host, port = target
         if self._is_ipv6 and ":" not in host:
-            host = _MAPPED + host
+            host = _IPV4_MAPPED_PREFIX + host
         try:
             socket.inet_pton(self._bound.family, host)
             # Fast path: skip the event loop checkpoint, which costs more than sending the datagram.
@@ -115,7 +115,7 @@ class UdpTransport:
             datagram, source = self._bound.recvfrom(MAX_DATAGRAM_BYTES)
         except (BlockingIOError, ConnectionError):
             return None
-        return datagram, _plain(source)
+        return datagram, _unmap_ipv4(source)
 
     def close(self) -> None:
         """Close the socket."""

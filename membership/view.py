@@ -69,9 +69,9 @@ class View:
             case Suspect():
                 self._hear_suspect(claim, now_s)
             case Dead():
-                self._hear_end(claim, MemberState.DEAD, now_s)
+                self._hear_dead_or_left(claim, MemberState.DEAD, now_s)
             case Left():
-                self._hear_end(claim, MemberState.LEFT, now_s)
+                self._hear_dead_or_left(claim, MemberState.LEFT, now_s)
 
     def set_meta(self, meta: bytes, now_s: float) -> None:
         """Announce new metadata under the next incarnation."""
@@ -82,7 +82,7 @@ class View:
         if not self.leaving:
             self.leaving = True
             claim = Left(self._own_name, self.own.incarnation)
-            self._change(self.own, claim.incarnation, MemberState.LEFT, now_s)
+            self._set_state(self.own, claim.incarnation, MemberState.LEFT, now_s)
             self._spread(claim)
 
     def suspicion_over(self, timer: SuspicionTimeout, now_s: float) -> None:
@@ -148,7 +148,7 @@ class View:
     def _suspect(self, claim: Suspect, known: Member, now_s: float) -> None:
         """Start a suspicion. It replaces one of an older incarnation, whose timer is then ignored."""
         self._counters.suspicions += 1
-        self._change(known, claim.incarnation, MemberState.SUSPECT, now_s)
+        self._set_state(known, claim.incarnation, MemberState.SUSPECT, now_s)
         suspicion = Suspicion(
             self._config,
             incarnation=claim.incarnation,
@@ -160,7 +160,7 @@ class View:
         self._start_suspicion_timer(claim.name, suspicion, now_s)
         self._spread(claim)
 
-    def _hear_end(self, claim: Dead | Left, state: MemberState, now_s: float) -> None:
+    def _hear_dead_or_left(self, claim: Dead | Left, state: MemberState, now_s: float) -> None:
         if claim.name == self._own_name:
             self._hear_accusation(claim.incarnation, now_s)
             return
@@ -168,7 +168,7 @@ class View:
         if known is None:
             self._table.raise_floor(claim.name, claim.incarnation)
         elif overrides(claim.incarnation, state, known):
-            self._change(known, claim.incarnation, state, now_s)
+            self._set_state(known, claim.incarnation, state, now_s)
             self._spread(claim)
 
     def _hear_accusation(self, incarnation: int, now_s: float) -> None:
@@ -209,7 +209,7 @@ class View:
         self._put(member, None if known is None else known.state)
         self._spread(claim)
 
-    def _change(self, known: Member, incarnation: int, state: MemberState, now_s: float) -> None:
+    def _set_state(self, known: Member, incarnation: int, state: MemberState, now_s: float) -> None:
         self._suspicions.pop(known.name, None)
         self._put(
             msgspec.structs.replace(known, incarnation=incarnation, state=state, state_since_s=now_s), known.state

@@ -27,9 +27,9 @@ from consensus.queries.expected_ports import find_expected_ports
 from consensus.queries.hostnames import find_hostname
 from consensus.queries.singletons import needs_listener_check
 from consensus.queries.volume_groups import find_policy, list_task_groups
-from consensus.queries.writers import find_contested_volume, follows_when_ready
+from consensus.queries.writers import find_contested_volume, places_successor_early
 from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import StateMachine, Written
+from consensus.replica.state_machine import StateMachine, WrittenRows
 from consensus.store.state import State
 from runtime import labels
 from runtime.agent_config import AgentConfig
@@ -39,34 +39,34 @@ from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.engine_watch import EngineWatch
 from runtime.health.prober import Prober
-from runtime.logs.kept_logs import KeptLogs
+from runtime.logs.kept_logs import RetainedLogs
 from runtime.network.overlay.attachment import Admit, Attach, admit_all, default_network
 from runtime.node.conditions import NodeConditions
-from runtime.supervision.containment import Units
+from runtime.supervision.containment import UnitErrorBoundary
 from runtime.supervision.restarts import keep_running
 from runtime.tasks.dependents import wait_for_dependents
 from runtime.tasks.driver import TaskDriver
 from runtime.tasks.fences import Fences
 from runtime.tasks.image_pulls import ImagePulls
-from runtime.tasks.inputs import Desired, Fenced, Permitted, Seen, TransferChanged, Unassigned
+from runtime.tasks.inputs import ContainerListed, Desired, Fenced, Permitted, TransferChanged, Unassigned
 from runtime.tasks.operations import Operations
-from runtime.tasks.port_names import numbered
+from runtime.tasks.port_names import resolve_port_names
 from runtime.tasks.service_links import make_service_links
 from runtime.tasks.status_reporter import StatusReporter
 from runtime.user_urls import UserUrls
 from runtime.volumes.anonymous import AnonymousVolumes
-from runtime.volumes.cleaner import VolumeCleaner, records_of
+from runtime.volumes.cleaner import VolumeCleaner, watched_tables
 from runtime.volumes.layer_scans import LayerScanner
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.provider import ProvideFolder, VolumeProvider
-from runtime.volumes.scratch_keeper import ScratchKeeper
+from runtime.volumes.scratch_keeper import ScratchController
 from runtime.volumes.transfers import DataTransfers
-from runtime.volumes.turns import VolumeTurns
+from runtime.volumes.turns import VolumeWriterLock
 from runtime.volumes.update_snapshots import SnapshotTaker
 
 log = structlog.get_logger()
 
-_NEWS_TABLES = frozenset({"cluster", "data_transfers", "secrets", "update_snapshots", "volumes"})
+_WATCHED_TABLES = frozenset({"cluster", "data_transfers", "secrets", "update_snapshots", "volumes"})
 """The tables whose changes wake the agent, in addition to the rows of its own tasks."""
 _FEEDS_PER_STEP = 100
 """How many task lifecycles to update before yielding to other trio tasks. Each takes 10 µs if its input changes
@@ -108,7 +108,7 @@ class Agent:
         attach: Attach = default_network,
         admit: Admit = admit_all,
         facts: NodeFacts | None = None,
-        kept_logs: KeptLogs | None = None,
+        kept_logs: RetainedLogs | None = None,
         conditions: NodeConditions | None = None,
         data: DataDelivery | None = None,
         images: ImagePulls | None = None,
@@ -154,7 +154,7 @@ class Agent:
         self._anonymous = AnonymousVolumes(
             engine, self.volumes, fsm, proposer, cluster_id=cluster_id, node_id=node_id, containers=self._containers
         )
-        self.scratch = ScratchKeeper(
+        self.scratch = ScratchController(
             engine, cluster_id=cluster_id, node_id=node_id, is_here=self._is_here, is_adopted=self._anonymous.is_adopted
         )
         self.volume_cleaner = VolumeCleaner(engine, self.volumes, proposer)
@@ -195,7 +195,7 @@ class Agent:
         self._service_checks: dict[str, ServiceCheck] = {}
         self._feature_level = 0
         self._dismissed = False
-        self._followed = Units("container")
+        self._followed = UnitErrorBoundary("container")
 
     def _mounts(self, task_id: str) -> list[str]:
         state = self._fsm.state
@@ -226,7 +226,7 @@ class Agent:
         if task_id == other_id:
             return False
         task, other = state.tasks.get(task_id), state.tasks.get(other_id)
-        if other is not None and other.wanted and not follows_when_ready(state):
+        if other is not None and other.wanted and not places_successor_early(state):
             return False
         return None if task is None or other is None else bool(find_contested_volume(state, task, other))
 
@@ -272,7 +272,7 @@ class Agent:
         if self._tasks is None:
             return 0
         running = (m for m in self._tasks if m.container is not None and m.container.status == "running")
-        return sum(not labels.is_beside(lifecycle.task_id) for lifecycle in running)
+        return sum(not labels.is_side_container(lifecycle.task_id) for lifecycle in running)
 
     # -- running
 
@@ -282,7 +282,7 @@ class Agent:
         if self._tasks is not None:
             self._permit_all(self._tasks)
 
-    def note_fence(self, task_id: str, *, is_closed: bool) -> None:
+    def on_fence_change(self, task_id: str, *, is_closed: bool) -> None:
         """Record in a replica's status whether its network fence is closed, so that the kernel drops its packets."""
         if (tasks := self._tasks) is not None:
             for lifecycle in tasks:
@@ -294,19 +294,19 @@ class Agent:
 
         Calls `task_status.started` after the first attempt to list the containers.
         """
-        self._fsm.on_write(self._note_written)
+        self._fsm.on_write(self._on_rows_written)
         try:
             async with trio.open_nursery() as nursery:
-                turns = VolumeTurns(self._is_contested)
+                turns = VolumeWriterLock(self._is_contested)
                 tasks = self._tasks = TaskDriver(
                     nursery, self._operations, self._prober, self._reporter, turns, self._wait_before_stop
                 )
                 self._known, self._changed, self._rechecked = {}, None, None
                 if (problem := self._engine_watch.problem) is not None:
-                    tasks.engine_away(problem)
+                    tasks.on_engine_unreachable(problem)
                 nursery.start_soon(keep_running, "status reports", self._reporter.run)
                 self._reconcile(tasks)
-                await nursery.start(self._engine_watch.run, tasks, partial(self._list, tasks))
+                await nursery.start(self._engine_watch.run, tasks, partial(self._list_containers, tasks))
                 nursery.start_soon(self._follow_replica, tasks)
                 nursery.start_soon(self._permit, tasks)
                 nursery.start_soon(keep_running, "listing of containers", partial(self._resync, tasks))
@@ -320,14 +320,14 @@ class Agent:
                 nursery.start_soon(self.layers.run)
                 task_status.started()
         finally:
-            self._fsm.off_write(self._note_written)
+            self._fsm.off_write(self._on_rows_written)
 
     async def _follow_replica(self, tasks: TaskDriver) -> None:
         secrets, transfers = self._fsm.state.secrets, self._fsm.state.data_transfers
         while True:
             self._has_news = False
             self._reconcile(tasks)
-            self._snapshots.note_state()
+            self._snapshots.on_state_change()
             if self._fsm.state.secrets is not secrets:
                 secrets = self._fsm.state.secrets
                 tasks.retry_pulls()
@@ -337,7 +337,7 @@ class Agent:
                     tasks.feed_known(lifecycle, TransferChanged())
             await self._fsm.watch.wait_until(lambda: self._has_news)
 
-    def _note_written(self, rows: Written | None) -> None:
+    def _on_rows_written(self, rows: WrittenRows | None) -> None:
         """Record which of this node's tasks are affected by the written rows.
 
         Most log entries affect none, and do not wake the agent.
@@ -360,7 +360,7 @@ class Agent:
                 self._has_news = True
                 if self._rechecked is not None:
                     self._rechecked.add(key)
-            elif table in _NEWS_TABLES:
+            elif table in _WATCHED_TABLES:
                 self._has_news = True
         if any(table == "volume_groups" for table, _ in rows):
             respecified += filter(self._mounts, self._known)
@@ -373,7 +373,7 @@ class Agent:
         """Feed changes in the cluster's state to the lifecycles of the affected tasks."""
         state = self._fsm.state
         level, self._feature_level = self._feature_level, state.feature_level
-        checks_changed = self._note_service_checks(state) or level != state.feature_level
+        checks_changed = self._record_service_checks(state) or level != state.feature_level
         changed, self._changed = self._changed, {}
         if changed is None or checks_changed:
             changed = dict.fromkeys((*self._known, *(task.id for task in state.list_node_tasks(self._node_id))))
@@ -386,7 +386,7 @@ class Agent:
         if task is not None and task.node_id == self._node_id and not self._dismissed:
             if check_changed or task is not known or task_id in self._respecified:
                 self._respecified.discard(task_id)
-                spec, checks = numbered(state.resolve_spec(task)), self._checks_of(state, task)
+                spec, checks = resolve_port_names(state.resolve_spec(task)), self._checks_of(state, task)
                 app = state.apps.get(task.app)
                 desired = Desired(
                     task,
@@ -407,7 +407,7 @@ class Agent:
             if task_id in tasks:
                 tasks.feed(task_id, Unassigned())
 
-    def _note_service_checks(self, state: State) -> bool:
+    def _record_service_checks(self, state: State) -> bool:
         """Record the health checks of all services, and return whether any has changed."""
         names = {*state.services, *self._service_checks} if self._rechecked is None else self._rechecked
         self._rechecked = set()
@@ -452,11 +452,11 @@ class Agent:
             await trio.sleep(self._config.resync_s)
             seen = [lifecycle.container for lifecycle in tasks if lifecycle.container is not None]
             try:
-                await self._list(tasks, seen)
+                await self._list_containers(tasks, seen)
             except EngineError as error:
                 log.info("resync_failed", reason=str(error))
 
-    async def _list(self, tasks: TaskDriver, seen: Sequence[ContainerState] = ()) -> None:
+    async def _list_containers(self, tasks: TaskDriver, seen: Sequence[ContainerState] = ()) -> None:
         before = {lifecycle.task_id: lifecycle.operations for lifecycle in tasks if lifecycle.idle}
         listed = await self._engine.list(self._own, seen=seen)
         containers = {state.labels[labels.TASK]: state for state in listed if labels.TASK in state.labels}
@@ -466,19 +466,19 @@ class Agent:
         for task_id, container in containers.items():
             # A lifecycle that has not yet received its task would remove the container.
             if task_id not in tasks and task_id not in before and labels.replica_of(task_id) not in unread:
-                tasks.feed(task_id, Seen(container))
+                tasks.feed(task_id, ContainerListed(container))
         for number, lifecycle in enumerate(tasks, 1):
             if number % _FEEDS_PER_STEP == 0:
                 await trio.lowlevel.checkpoint()
             # Skip lifecycles that began an operation since the listing began: the listing may be older than its result.
             if lifecycle.idle and lifecycle.operations == before.get(lifecycle.task_id, 0):
-                tasks.feed_known(lifecycle, Seen(containers.get(lifecycle.task_id)))
+                tasks.feed_known(lifecycle, ContainerListed(containers.get(lifecycle.task_id)))
         tasks.listed()
 
     async def _clean_volumes(self) -> None:
         await self._caught_up()
         while True:
-            records, pause_s = records_of(self._fsm.state), self._config.resync_s
+            records, pause_s = watched_tables(self._fsm.state), self._config.resync_s
             try:
                 await self.volume_cleaner.clean()
             except EngineError as error:

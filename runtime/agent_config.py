@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-_MOST_STARTS = 32
+_MAX_PARALLEL_STARTS = 32
 
 
 class AgentConfig(Struct, frozen=True, kw_only=True):
@@ -13,7 +13,7 @@ class AgentConfig(Struct, frozen=True, kw_only=True):
     Attributes:
         offline_start_after_s: if the daemon finds no leader for this long after it starts, tasks are started from the
             node's last known state.
-        parallel_starts: the number of containers created or started at once; see `starts_for`.
+        parallel_starts: the number of containers created or started at once; see `choose_parallel_starts`.
         parallel_stops: the number of containers stopped or removed at once. A stop mostly waits for the container's
             grace period, so this can be high.
         parallel_pulls: the number of images pulled at once.
@@ -50,11 +50,11 @@ class AgentConfig(Struct, frozen=True, kw_only=True):
             raise ValueError("engine_retry_last_s: expected at least engine_retry_first_s")
 
 
-def starts_for(cpu_cores: float) -> int:
+def choose_parallel_starts(cpu_cores: float) -> int:
     """Return how many containers to start concurrently on a machine with `cpu_cores` cores.
 
     A start takes 0.2 s of CPU and a little waiting. On 2 cores, `scripts/bench/deploy.py --floor-parallel` measured:
     12 containers of one engine take 3.5 s one by one, 2.1 s with 4 at once and 2.4 s with 8; 30 containers of three
     engines take 5.5 s with 4 at once, and 6.3 s and an eighth more CPU with 8.
     """
-    return min(_MOST_STARTS, round(cpu_cores) + 2)
+    return min(_MAX_PARALLEL_STARTS, round(cpu_cores) + 2)

@@ -163,7 +163,7 @@ TEXT_LENGTH = 2000
 """The maximum total length of log lines that are stored in the replicated state."""
 
 
-def shortened(lines: list[str]) -> list[str]:
+def truncate_log_tail(lines: list[str]) -> list[str]:
     """Return the last lines that fit in TEXT_LENGTH. If the last line alone is too long, it is truncated."""
     kept: list[str] = []
     left = TEXT_LENGTH

@@ -62,7 +62,7 @@ class EngineWatch:
                 await self._engine.ping()
                 async with self._engine.events(self._own) as events:
                     await list_containers()
-                    self._note_answer(tasks)
+                    self._on_response(tasks)
                     backoff.reset()
                     if first:
                         first = False
@@ -71,7 +71,7 @@ class EngineWatch:
             except EngineUnavailable as error:
                 await self._confirm_failure(tasks, error)
             except EngineError as error:
-                self._note_failure(tasks, error)
+                self._on_failure(tasks, error)
             if first:
                 first = False
                 task_status.started()
@@ -123,19 +123,19 @@ class EngineWatch:
                 error = confirmation
             else:
                 return
-        self._note_failure(tasks, error)
+        self._on_failure(tasks, error)
 
-    def _note_answer(self, tasks: TaskDriver) -> None:
+    def _on_response(self, tasks: TaskDriver) -> None:
         if self.problem is not None:
             log.info("engine_answers_again")
             self.problem = None
             self._conditions.clear(ConditionKind.ENGINE_UNAVAILABLE)
-            tasks.engine_back()
+            tasks.on_engine_reachable()
 
-    def _note_failure(self, tasks: TaskDriver, error: EngineError) -> None:
+    def _on_failure(self, tasks: TaskDriver, error: EngineError) -> None:
         if self.problem is None:
             log.warning("engine_unavailable", reason=str(error))
-            tasks.engine_away(str(error))
+            tasks.on_engine_unreachable(str(error))
         self.problem = str(error)
         self._conditions.set(ConditionKind.ENGINE_UNAVAILABLE, str(error))
 

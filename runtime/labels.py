@@ -21,7 +21,7 @@ HELPER = "hivemind.helper"
 """Marks a helper container that works for a database and belongs to no task. The value is the helper's key."""
 ADDRESS = "hivemind.address"
 """The replica's IP address. Set if the container was created with that address in its environment."""
-_BESIDE = ":"
+_SIDE_SEPARATOR = ":"
 """Separates a task id from the name of a sidecar or init container. Neither can contain it."""
 SECRET_VARIABLES = "hivemind.secret-variables"
 """The path of the file with the values for secret references in the container's health checks. Set only if there are
@@ -44,30 +44,30 @@ def is_own(labels: Mapping[str, str], cluster_id: str, node_id: str) -> bool:
 
 def container_name(task_id: str) -> str:
     """Return the container's name. Task ids are never reused, so an existing name belongs to the same task."""
-    return f"hivemind-{task_id.replace(_BESIDE, '.')}"
+    return f"hivemind-{task_id.replace(_SIDE_SEPARATOR, '.')}"
 
 
-def beside(task_id: str, name: str) -> str:
+def side_container_id(task_id: str, name: str) -> str:
     """Return the id of one of a task's additional containers, such as a sidecar.
 
     On the node, this id is used in place of a task id in labels, requests and folder names.
     """
-    return f"{task_id}{_BESIDE}{name}"
+    return f"{task_id}{_SIDE_SEPARATOR}{name}"
 
 
 def replica_of(task_id: str) -> str:
     """Return the id of the task that a container id belongs to. For the main container, this is `task_id` itself."""
-    return task_id.partition(_BESIDE)[0]
+    return task_id.partition(_SIDE_SEPARATOR)[0]
 
 
-def name_beside(task_id: str) -> str:
+def side_container_name(task_id: str) -> str:
     """Return the name of the additional container in a container id, or "" for the main container."""
-    return task_id.partition(_BESIDE)[2]
+    return task_id.partition(_SIDE_SEPARATOR)[2]
 
 
-def is_beside(task_id: str) -> bool:
+def is_side_container(task_id: str) -> bool:
     """Return whether the id refers to an additional container rather than the main one."""
-    return _BESIDE in task_id
+    return _SIDE_SEPARATOR in task_id
 
 
 def scratch_name(task_id: str, directory: str) -> str:

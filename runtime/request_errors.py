@@ -17,7 +17,7 @@ thirty-digit port, or a Content-Length without a body.
 """
 _UNKNOWN_ISSUER = (18, 19, 20, 21)
 """OpenSSL's error codes for a certificate chain that does not lead to a trusted CA."""
-_MOST_CAUSES = 8
+_MAX_CAUSES = 8
 
 
 def parse_retry_after_s(response: httpx2.Response) -> float:
@@ -42,7 +42,7 @@ def _parse_date_s(text: str) -> float | None:
 def describe_error(error: BaseException) -> str:
     """Return a message for a failed request. Connection errors often have a message only in their cause."""
     cause: BaseException | None = error
-    for _ in range(_MOST_CAUSES):
+    for _ in range(_MAX_CAUSES):
         if isinstance(cause, ssl.SSLCertVerificationError):
             is_unknown = cause.verify_code in _UNKNOWN_ISSUER
             advice = "; the setting tls.trusted_ca takes a private CA" if is_unknown else ""

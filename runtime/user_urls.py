@@ -22,7 +22,7 @@ import httpx2
 import psutil
 import trio
 
-from consensus.queries.node_addresses import is_of_node
+from consensus.queries.node_addresses import is_node_address
 from consensus.store.state import State
 from runtime.outgoing_tls import make_client_context
 
@@ -31,7 +31,7 @@ Network = IPv4Network | IPv6Network
 _CONNECT_TIMEOUT_S = 10.0
 
 
-def may_lead_to(address: Address, own: Collection[Address], allowed: Iterable[Network]) -> bool:
+def is_allowed_address(address: Address, own: Collection[Address], allowed: Iterable[Network]) -> bool:
     """Return whether a user's URL may resolve to `address`. `own` holds this machine's interface addresses."""
     address = _unmapped(address)
     if any(address in network for network in allowed):
@@ -103,10 +103,10 @@ class UserUrls:
         of_machine, own = own_addresses(), set[Address]()
         for each in map(_unmapped, addresses):
             to_apps = port is not None and self._leads_to_apps(port, each.version == 6)
-            is_of_cluster = cluster is not None and is_of_node(cluster, str(each), at_port_of_apps=to_apps)
+            is_of_cluster = cluster is not None and is_node_address(cluster, str(each), at_port_of_apps=to_apps)
             if is_of_cluster or (each in of_machine and not to_apps):
                 own.add(each)
-        usable = [address for address in addresses if may_lead_to(address, own, self._allowed)]
+        usable = [address for address in addresses if is_allowed_address(address, own, self._allowed)]
         if not usable:
             where = host if host == str(addresses[0]) else f"{host}, {addresses[0]}"
             rule = "URLs may not lead to the node itself" if cluster is None else "servers may not be on a node"
@@ -144,17 +144,17 @@ class _Transport(httpx2.AsyncBaseTransport):
             return await inner.handle_async_request(request)
         for address in addresses[:-1]:
             try:
-                return await inner.handle_async_request(_at(address, request))
+                return await inner.handle_async_request(_with_address(address, request))
             except (httpx2.ConnectError, httpx2.ConnectTimeout):
                 continue
-        return await inner.handle_async_request(_at(addresses[-1], request))
+        return await inner.handle_async_request(_with_address(addresses[-1], request))
 
     async def aclose(self) -> None:
         for inner in self._by_host.values():
             await inner.aclose()
 
 
-def _at(address: Address, request: httpx2.Request) -> httpx2.Request:
+def _with_address(address: Address, request: httpx2.Request) -> httpx2.Request:
     """Return a copy of the request that is sent to `address`, with the original Host header."""
     return httpx2.Request(
         request.method,

@@ -24,7 +24,7 @@ from pathlib import Path
 from types import FrameType
 
 from hivemind.peer.identity import Identity
-from runtime.data_mounts.memory_folder import folder_of_node
+from runtime.data_mounts.memory_folder import node_memory_folder
 from runtime.labels import CLUSTER
 from runtime.peers.errors import IdentityBroken, IdentityMissing
 from tests.support.addresses import is_free
@@ -334,7 +334,7 @@ class DevCluster:
             try:
                 identity = Identity.load(daemon.data_dir)
                 for name in (identity.node_id, f"proxy-{identity.node_id}"):
-                    folder_of_node(identity.cluster_id, name).remove()
+                    node_memory_folder(identity.cluster_id, name).remove()
             except (IdentityBroken, IdentityMissing):
                 continue
             except OSError as error:

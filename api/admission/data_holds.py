@@ -15,11 +15,11 @@ from consensus.log.entry import CommandId
 from consensus.log.features import DATA_HOLDS
 from consensus.outcomes import Refusal
 from consensus.queries.data_holds import explain_hold, list_held_apps, list_held_tasks
-from consensus.rights.reach import Reach
+from consensus.rights.reach import NamespaceScope
 from consensus.store.state import State
 
 
-def admit_holds(state: State, reach: Reach, command: AnyCommand, now_s: float) -> None:
+def admit_holds(state: State, reach: NamespaceScope, command: AnyCommand, now_s: float) -> None:
     """Raise Conflict if `command` stops, restarts, updates or deletes a held app."""
     # Skip other namespaces: the cluster rejects commands for them, and an error here would reveal their contents.
     if not (held := [key for key in list_held_apps(state) if reach.holds(state.apps[key].spec.namespace)]):

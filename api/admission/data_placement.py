@@ -16,7 +16,7 @@ def may_hold(state: State, namespace: str, node_id: str) -> bool:
     return node_id not in state.nodes or state.nodes[node_id].belongs_to(state.find_node_tenant(namespace))
 
 
-def require_place(state: State, namespace: str, node_id: str) -> None:
+def require_allowed_node(state: State, namespace: str, node_id: str) -> None:
     """Raise Conflict if the node may not store the namespace's data."""
     if not may_hold(state, namespace, node_id):
         tenant = state.find_node_tenant(namespace)
@@ -26,15 +26,15 @@ def require_place(state: State, namespace: str, node_id: str) -> None:
 
 def admit_placement(state: State, command: commands.AnyCommand) -> None:
     """Raise Conflict if the command places a volume on another tenant's node. Data already there may stay."""
-    for namespace, node_id in _list_places(state, command):
-        require_place(state, namespace, node_id)
+    for namespace, node_id in _list_placements(state, command):
+        require_allowed_node(state, namespace, node_id)
 
 
-def _list_places(state: State, command: commands.AnyCommand) -> Iterator[tuple[str, str]]:
+def _list_placements(state: State, command: commands.AnyCommand) -> Iterator[tuple[str, str]]:
     match command:
         case commands.Batch():
             for each in command.commands:
-                yield from _list_places(state, each)
+                yield from _list_placements(state, each)
         case commands.CreateVolume(volume=volume) if volume.node_id is not None and volume.cloned_from is None:
             yield volume.namespace, volume.node_id
         case commands.BindVolume():

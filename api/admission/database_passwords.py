@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from api.http.errors import InvalidRequest
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.secret import Secret
 from consensus.queries.database_passwords import find_following_server, find_server
 from consensus.store.state import State
@@ -31,5 +31,5 @@ def admit_password(state: State, secret: Secret, value: bytes) -> list[str]:
         return [f"database {name} restarts with this password, and then its clients, which cannot connect until then"]
     return [
         f"database {name} may keep its old password, and then refuses the clients that get this one;"
-        f" `hivemind database password {in_command(name, secret.namespace)}` changes it in the server, too"
+        f" `hivemind database password {format_for_command(name, secret.namespace)}` changes it in the server, too"
     ]

@@ -18,15 +18,15 @@ from consensus.model.image_scan import ImageScan, describe_gaps, scan_key
 from consensus.model.namespace import Reach
 from consensus.model.security_policy import SecurityPolicy
 from consensus.queries import image_policy
-from consensus.queries.image_policy import Brought
+from consensus.queries.image_policy import IntroducedImages
 from consensus.store.state import State
 from runtime.container_access import GatewayError
 from runtime.scanning.gateway import ScanGateway
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 
-WAIT_S = 20.0
+SCAN_WAIT_S = 20.0
 """How long to wait for scans. Clients wait 30 s for a response, and retry requests that get status 503."""
-AGAIN_S = 5.0
+RETRY_AFTER_S = 5.0
 
 
 async def check(
@@ -47,20 +47,24 @@ async def check(
     parts = [
         part
         for each, allowed in zip(commands, reaches, strict=True)
-        for part in image_policy.list_brought_images(state, each)
+        for part in image_policy.list_introduced_images(state, each)
         if allowed is None or part.namespace in allowed.namespaces
     ]
     scans = await _scan_missing(deps.scans, state, parts) if may_wait else {}
     objections = [
-        image_policy.describe_objection(image, objection)
+        image_policy.describe_violation(image, objection)
         for part in parts
-        for image, objection in image_policy.judge_images(state, part.images, part.namespace, deps.now_s(), scans=scans)
+        for image, objection in image_policy.evaluate_images(
+            state, part.images, part.namespace, deps.now_s(), scans=scans
+        )
         if not objection.blocks
     ]
     return [*objections, *_describe_partial_scans(state, parts, scans)]
 
 
-def _describe_partial_scans(state: State, parts: Iterable[Brought], scans: Mapping[str, ImageScan]) -> Iterator[str]:
+def _describe_partial_scans(
+    state: State, parts: Iterable[IntroducedImages], scans: Mapping[str, ImageScan]
+) -> Iterator[str]:
     """Yield warnings for images that the policies allow although some public libraries may be unscanned."""
     for part in parts:
         policies = image_policy.list_policies(state, part.namespace)
@@ -72,7 +76,7 @@ def _describe_partial_scans(state: State, parts: Iterable[Brought], scans: Mappi
                 yield from (f"image {image.partition('@')[0]}: {gap}" for gap in describe_gaps(scan))
 
 
-async def _scan_missing(gateway: ScanGateway, state: State, parts: Iterable[Brought]) -> dict[str, ImageScan]:
+async def _scan_missing(gateway: ScanGateway, state: State, parts: Iterable[IntroducedImages]) -> dict[str, ImageScan]:
     """Scan the images that lack a complete result where a policy is enforced. Return results by `scan_key`."""
     scans: dict[str, ImageScan] = {}
     problems: dict[str, GatewayError] = {}
@@ -91,7 +95,7 @@ async def _scan_missing(gateway: ScanGateway, state: State, parts: Iterable[Brou
         else:
             scans[scan_key(image)] = report.scan
 
-    with trio.move_on_after(WAIT_S):
+    with trio.move_on_after(SCAN_WAIT_S):
         async with trio.open_nursery() as nursery:
             for image, namespace in wanted:
                 nursery.start_soon(scan, image, namespace)
@@ -116,8 +120,8 @@ def _make_unscanned_error(policy: SecurityPolicy, image: str, problem: GatewayEr
     """Return the error for an unscanned image. `problem` is the scan's failure, or None if it is still running."""
     text = f"security policy {policy.id!r} requires a scan of image {image}"
     if problem is None:
-        return Unavailable(f"{text}, which is still running; try again", retry_after_s=AGAIN_S)
+        return Unavailable(f"{text}, which is still running; try again", retry_after_s=RETRY_AFTER_S)
     if isinstance(problem, ImageNotScanned):
         return Conflict(f"{text}: {problem}")
-    again_s = SCANNER_RETRY_S if isinstance(problem, ScannerMissing) else AGAIN_S
+    again_s = SCANNER_RETRY_S if isinstance(problem, ScannerMissing) else RETRY_AFTER_S
     return Unavailable(f"{text}: {problem}", retry_after_s=again_s)

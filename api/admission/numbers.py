@@ -21,7 +21,7 @@ from consensus.model.quantity import duration_s, duration_text, memory_bytes, si
 from consensus.model.schedule import next_due_s, schedule_problems
 
 _MINUTE_S, _HOUR_S, _DAY_S, _MIB = 60, 3600, 86400, 1 << 20
-_MOST_WARNINGS = 20
+_MAX_WARNINGS = 20
 
 
 class Rule(Struct, frozen=True):
@@ -108,55 +108,55 @@ _CRON_RANGES = (60, 24, 31, 12, 7)
 _STEP = re.compile(r"/0*([0-9]+)")
 
 
-def judge_body(body: object) -> list[str]:
+def list_body_warnings(body: object) -> list[str]:
     """Return the warnings about risky values in a request's decoded body."""
-    warnings = list(_judge_value(body, "")) if isinstance(body, Struct) and _list_judged(type(body)) else []
-    return warnings[:_MOST_WARNINGS]
+    warnings = list(_check_value(body, "")) if isinstance(body, Struct) and _list_checked_fields(type(body)) else []
+    return warnings[:_MAX_WARNINGS]
 
 
-def judge_command(command: AnyCommand) -> list[str]:
+def list_setting_warnings(command: AnyCommand) -> list[str]:
     """Return the warnings about a command that changes a setting, whose key is not in the request body."""
     if isinstance(command, SetSetting) and command.key in SETTINGS:
-        return list(_judge(command.key, command.value, SETTINGS[command.key], has_units=False))
+        return list(_check_range(command.key, command.value, SETTINGS[command.key], has_units=False))
     return []
 
 
-def _is_judged(kind: type[Struct], name: str) -> bool:
+def _has_rule(kind: type[Struct], name: str) -> bool:
     return (kind.__name__, name) in RULES or name in _SCHEDULES
 
 
 @cache
-def _list_judged(kind: type[Struct]) -> list[str]:
+def _list_checked_fields(kind: type[Struct]) -> list[str]:
     """Return the fields that have a rule or may contain nested fields that do. A body may have thousands of others."""
 
     def has_rule(inner: type[Struct]) -> bool:
-        return any(_is_judged(inner, name) for name in inner.__struct_fields__)
+        return any(_has_rule(inner, name) for name in inner.__struct_fields__)
 
     return [
-        each.name for each in list_fields(kind) if _is_judged(kind, each.name) or may_contain(each.structs, has_rule)
+        each.name for each in list_fields(kind) if _has_rule(kind, each.name) or may_contain(each.structs, has_rule)
     ]
 
 
-def _judge_value(value: Any, path: str) -> Iterator[str]:
+def _check_value(value: Any, path: str) -> Iterator[str]:
     if isinstance(value, list | tuple):
         for number, item in enumerate(value):
-            yield from _judge_value(item, f"{path.removesuffix('.')}[{number}].")
+            yield from _check_value(item, f"{path.removesuffix('.')}[{number}].")
     elif isinstance(value, dict):
         for key, item in value.items():
-            yield from _judge_value(item, f"{path}{key}.")
+            yield from _check_value(item, f"{path}{key}.")
     elif isinstance(value, Struct):
-        for name in _list_judged(type(value)):
+        for name in _list_checked_fields(type(value)):
             inner, rule = getattr(value, name), RULES.get((type(value).__name__, name))
             if rule is not None:
-                yield from _judge(path + name, inner, rule)
+                yield from _check_range(path + name, inner, rule)
             elif name in _SCHEDULES and isinstance(inner, str):
-                yield from _judge_steps(path + name, inner)
+                yield from _check_cron_steps(path + name, inner)
             else:
-                yield from _judge_value(inner, f"{path}{name}.")
-        yield from _judge_together(value, path)
+                yield from _check_value(inner, f"{path}{name}.")
+        yield from _check_field_combinations(value, path)
 
 
-def _judge(field: str, value: object, rule: Rule, *, has_units: bool = True) -> Iterator[str]:
+def _check_range(field: str, value: object, rule: Rule, *, has_units: bool = True) -> Iterator[str]:
     if not isinstance(value, str | int | float):
         return
     try:
@@ -170,11 +170,11 @@ def _judge(field: str, value: object, rule: Rule, *, has_units: bool = True) -> 
         yield f"{field}: with {text}, {rule.effect}"
         return
     meaning = duration_text(amount) if rule.kind == "duration" else size_text(int(amount))
-    guess = _guess(text, amount, rule, has_units=has_units) if 0 < amount < rule.least else ""
+    guess = _suggest_unit(text, amount, rule, has_units=has_units) if 0 < amount < rule.least else ""
     yield f"{field}: {text} means {meaning}, so {rule.effect}{guess}"
 
 
-def _guess(text: str, amount: float, rule: Rule, *, has_units: bool) -> str:
+def _suggest_unit(text: str, amount: float, rule: Rule, *, has_units: bool) -> str:
     """Return a hint, to append to a warning, about the unit that the user probably meant."""
     if rule.kind == "size":
         return f"; for megabytes write {text}M, for gigabytes {text}G" if text.isdecimal() else ""
@@ -186,7 +186,7 @@ def _guess(text: str, amount: float, rule: Rule, *, has_units: bool) -> str:
     return f"; m stands for minutes, so for months write {int(months[1]) * 30}d" if months else ""
 
 
-def _judge_steps(field: str, schedule: str) -> Iterator[str]:
+def _check_cron_steps(field: str, schedule: str) -> Iterator[str]:
     parts = schedule.split()
     for part, size in zip(reversed(parts), reversed((60, *_CRON_RANGES)), strict=False):
         if len(parts) >= len(_CRON_RANGES) and any(len(step) > 2 or int(step) > size for step in _STEP.findall(part)):
@@ -196,7 +196,7 @@ def _judge_steps(field: str, schedule: str) -> Iterator[str]:
             )
 
 
-def _judge_together(value: Any, path: str) -> Iterator[str]:
+def _check_field_combinations(value: Any, path: str) -> Iterator[str]:
     kind = type(value).__name__
     if kind in _POLICIES and getattr(value, "pooled", None) is False and (getattr(value, "copies", None) or 1) > 1:
         yield f"{path}pooled: false has no effect, since a replicated volume is always in the storage pool"

@@ -17,7 +17,7 @@ from consensus.queries import owners
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
-_REQUESTS = frozenset(
+_ALLOWED_REQUESTS = frozenset(
     {
         "PUT /stacks/{stack_name}",
         "POST /stacks/{stack_name}/revert",
@@ -53,7 +53,7 @@ _REQUESTS = frozenset(
 
 def authorise_request(identity: Identity, operation: str) -> None:
     """Raise PermissionDenied if a pipeline run sends a request that is not part of a deploy."""
-    if identity.run is not None and operation not in _REQUESTS:
+    if identity.run is not None and operation not in _ALLOWED_REQUESTS:
         raise PermissionDenied(f"{operation} is not part of a stack's deploy")
 
 
@@ -125,7 +125,7 @@ def admit_variables(state: State, author: Author, command: commands.AnyCommand, 
     config = pipeline.spec.stack_config
     if config is None or short(secret.name) not in config.secrets.values():
         return
-    if owners.may_use_power(state, pipeline, now_s):
+    if owners.may_use_node_privileges(state, pipeline, now_s):
         raise PermissionDenied(
             f"secret {short(secret.name)!r} has variables of stack {pipeline.namespace!r}, which has node access,"
             f" so this needs permission {PERMISSION}"

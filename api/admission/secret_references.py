@@ -24,7 +24,7 @@ from consensus.queries import unresolved_references as references
 from consensus.queries.data_uses import list_users
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.unresolved_references import OpenSecret, Unresolved
-from consensus.rights.reach import Reach
+from consensus.rights.reach import NamespaceScope
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
@@ -32,7 +32,9 @@ _Update = tuple[WorkloadSpec, WorkloadSpec | None]
 """A new spec, and the spec that it replaces, if any."""
 
 
-def admit_references(state: State, reach: Reach, command: commands.AnyCommand, open_secret: OpenSecret) -> list[str]:
+def admit_references(
+    state: State, reach: NamespaceScope, command: commands.AnyCommand, open_secret: OpenSecret
+) -> list[str]:
     """Check each spec that `command` would run with `admit_spec`, and return the warnings."""
     if isinstance(command, commands.Batch):
         return [warning for part in command.commands for warning in admit_references(state, reach, part, open_secret)]

@@ -17,7 +17,7 @@ from consensus.store.state import State
 PREFIX = "hmk_"
 
 
-def mint(seed: bytes | None = None) -> tuple[str, str, str]:
+def create_key(seed: bytes | None = None) -> tuple[str, str, str]:
     """Create an API key, and return its ID, the complete key for the user, and the hash to store.
 
     The same secret 32-byte `seed` yields the same key, so that a retried request gets the same response.

@@ -22,11 +22,11 @@ from consensus.model.user import User, trace_lineage
 from consensus.queries.provider_users import explain_lapse
 from consensus.queries.second_factors import find_second_factor, must_enrol
 from consensus.rights import grants
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 
-REMEMBER_S = 60.0
-MAX_REMEMBERED = 1024
+PASSWORD_CACHE_TTL_S = 60.0
+MAX_CACHE_ENTRIES = 1024
 
 
 class _Verified(Struct, frozen=True):
@@ -38,8 +38,8 @@ class _Verified(Struct, frozen=True):
 class Authenticator:
     """Verifies credentials against the local cluster state.
 
-    A correct password is cached for `REMEMBER_S` under a keyed hash, so that HTTP Basic clients do not cost an argon2
-    hash per request. A change to the user's password or role invalidates the cache entry immediately.
+    A correct password is cached for `PASSWORD_CACHE_TTL_S` under a keyed hash, so that HTTP Basic clients do not cost
+    an argon2 hash per request. A change to the user's password or role invalidates the cache entry immediately.
     """
 
     def __init__(self, deps: Deps, journal: Journal, catch_up: CatchUp) -> None:
@@ -56,7 +56,7 @@ class Authenticator:
         """Return the identity for an Authorization header. Raises AuthenticationFailed or LockedOut."""
         if not authorization:
             raise AuthenticationFailed("credentials are required: a token, an API key, or a user name and password")
-        token, login = bearer(authorization), basic(authorization)
+        token, login = parse_bearer(authorization), parse_basic(authorization)
         if token is not None:
             return await self.identify_bearer(token)
         if login is not None:
@@ -69,7 +69,7 @@ class Authenticator:
         if find_second_factor(state, user.id) is None:
             return _identity(state, user)
         # An admin may have just removed the second factor through another node.
-        if await self._learned(state):
+        if await self._has_newer_credentials(state):
             return await self._identify_password(username, password, address)
         error = AuthenticationFailed(
             f"{username} uses two-factor authentication, so a password is not enough: log in, or use an API key"
@@ -85,11 +85,11 @@ class Authenticator:
         try:
             return self.identify_token(token)
         except AuthenticationFailed:
-            if not await self._learned(state):
+            if not await self._has_newer_credentials(state):
                 raise
             return self.identify_token(token)
 
-    async def _learned(self, state: State) -> bool:
+    async def _has_newer_credentials(self, state: State) -> bool:
         """Catch up with the leader, and return whether its users, keys or login providers differ from `state`."""
         now = await self._catch_up.find_newer(state)
         tables = ("users", "api_keys", "provider_users", "login_providers")
@@ -102,7 +102,7 @@ class Authenticator:
         except AuthenticationFailed as error:
             raise self._refusal(error) from None
 
-    def watch(self, identity: Identity, token: str | None, need: Need) -> Callable[[], bool]:
+    def watch(self, identity: Identity, token: str | None, need: RequiredPermission) -> Callable[[], bool]:
         """Return a function that checks whether the credentials still grant `need` with the same scope as now.
 
         `token` is the request's JWT or API key, or None if it used a password.
@@ -131,7 +131,7 @@ class Authenticator:
             return identify_run(state, run_tokens.verify(token, self._deps.run_key), now_s)
         if token.startswith(api_keys.PREFIX):
             identity = _key_identity(token, state, now_s)
-            self._journal.note_key_use(identity.key_id or "")
+            self._journal.record_key_use(identity.key_id or "")
             return identity
         claims = self._claims(token)
         return _identity(state, tokens.check(claims, state=state, now_s=now_s), claims)
@@ -143,8 +143,8 @@ class Authenticator:
         if known is not None and known[0] in keys:
             return known[1]
         claims = tokens.verify(token, keys)
-        self._tokens[token] = (tokens.signer(token, keys), claims)
-        if len(self._tokens) > MAX_REMEMBERED:
+        self._tokens[token] = (tokens.find_signing_key(token, keys), claims)
+        if len(self._tokens) > MAX_CACHE_ENTRIES:
             self._tokens.popitem(last=False)
         return claims
 
@@ -159,13 +159,13 @@ class Authenticator:
         state = self._deps.replica.state
         user = state.find_user(username)
         memory = hashlib.blake2b(f"{username}\0{password}".encode(), key=self._memory_key, digest_size=32).digest()
-        if user is not None and self._remembers(memory, user):
+        if user is not None and self._is_cached(memory, user):
             return user
         wait_s = self._lockout.wait_s(username, address, self._deps.now_s())
         if wait_s:
             raise LockedOut(wait_s)
         right = await self._matches(user, password)
-        if not right and await self._learned(state):
+        if not right and await self._has_newer_credentials(state):
             user = self._deps.replica.state.find_user(username)
             right = await self._matches(user, password)
         if user is None or not right:
@@ -175,11 +175,11 @@ class Authenticator:
                 self._journal.note(user_id=username, address=address, action="password", target="", outcome=error.code)
             raise error
         self._lockout.succeeded(username, address)
-        self._remember(memory, user)
+        self._cache_password(memory, user)
         return user
 
     async def _matches(self, user: User | None, password: str) -> bool:
-        password_hash = (user and user.password_hash) or await self._decoy()
+        password_hash = (user and user.password_hash) or await self._get_decoy_hash()
         return await self._deps.passwords.verify(password_hash, password)
 
     def _refusal(self, error: AuthenticationFailed) -> ApiError:
@@ -188,7 +188,7 @@ class Authenticator:
             return Unavailable("this node has not caught up with its cluster yet, so it cannot check these credentials")
         return error
 
-    def _remembers(self, memory: bytes, user: User) -> bool:
+    def _is_cached(self, memory: bytes, user: User) -> bool:
         known = self._verified.get(memory)
         return (
             known is not None
@@ -196,25 +196,25 @@ class Authenticator:
             and (known.user_id, known.credentials_version) == (user.id, user.credentials_version)
         )
 
-    def _remember(self, memory: bytes, user: User) -> None:
-        self._verified[memory] = _Verified(user.id, user.credentials_version, self._deps.now_s() + REMEMBER_S)
+    def _cache_password(self, memory: bytes, user: User) -> None:
+        self._verified[memory] = _Verified(user.id, user.credentials_version, self._deps.now_s() + PASSWORD_CACHE_TTL_S)
         self._verified.move_to_end(memory)
-        if len(self._verified) > MAX_REMEMBERED:
+        if len(self._verified) > MAX_CACHE_ENTRIES:
             self._verified.popitem(last=False)
 
-    async def _decoy(self) -> str:
+    async def _get_decoy_hash(self) -> str:
         if self._decoy_hash is None:
             self._decoy_hash = await self._deps.passwords.hash(secrets.token_hex(16))
         return self._decoy_hash
 
 
-def bearer(authorization: str | None) -> str | None:
+def parse_bearer(authorization: str | None) -> str | None:
     """Return the bearer token from an Authorization header, or None."""
     scheme, _, token = (authorization or "").strip().partition(" ")
     return token.strip() if scheme.lower() == "bearer" else None
 
 
-def basic(authorization: str | None) -> tuple[str, str] | None:
+def parse_basic(authorization: str | None) -> tuple[str, str] | None:
     """Return the user name and password from a Basic Authorization header, or None for other schemes.
 
     Raises AuthenticationFailed if the header is malformed.

@@ -11,7 +11,7 @@ from consensus.model.stack_deploy import StackDeploy
 from consensus.model.user import Role
 from consensus.queries import owners
 from consensus.rights import grants
-from consensus.rights.reach import EVERYWHERE, Reach
+from consensus.rights.reach import EVERYWHERE, NamespaceScope
 from consensus.store.state import State
 
 
@@ -21,14 +21,14 @@ def identify_author(state: State, row: StackDeploy, now_s: float) -> Identity:
     Raises PermissionDenied if the author's account or API key is no longer valid.
     """
     person, rights = row.author.person, row.author.rights
-    if owners.explain_absence(state, person, now_s):
+    if owners.explain_inactive_user(state, person, now_s):
         raise PermissionDenied(
             f"the account or the API key with which {row.author.username} deployed is no longer valid"
         )
     user, keys = state.users[person.user_id], owners.trace_keys(state, person)
-    reach = EVERYWHERE if rights == "cluster" else Reach(frozenset({row.stack}))
+    reach = EVERYWHERE if rights == "cluster" else NamespaceScope(frozenset({row.stack}))
     pipeline = state.pipelines.get(row.source.pipeline)
-    has_power = rights == "nodes" and (pipeline is None or owners.may_use_power(state, pipeline, now_s))
+    has_power = rights == "nodes" and (pipeline is None or owners.may_use_node_privileges(state, pipeline, now_s))
     return Identity(
         user_id=user.id,
         username=user.username,
@@ -53,7 +53,7 @@ def identify_recovery(state: State, row: StackDeploy) -> Identity:
     grant = grants.of_roles(state, [role])
     if rights == "namespaces":
         # Network policies have no namespace. The checkpoint contains only those that a deploy was allowed to change.
-        policies = grants.Allowed(ANY, "network-policies", EVERYWHERE)
+        policies = grants.ResolvedPermission(ANY, "network-policies", EVERYWHERE)
         grant = replace(grants.of_namespaces(role, [row.stack]), permissions=(policies,))
     return Identity(
         user_id=row.author.person.user_id,

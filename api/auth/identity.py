@@ -9,9 +9,9 @@ from api.http.errors import PermissionDenied
 from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.origin import Origin
 from consensus.model.user import ApiKey
-from consensus.rights.access import CHANGE_NODES, NAMESPACED, Access, Need
+from consensus.rights.access import CHANGE_NODES, NAMESPACED, Access, RequiredPermission
 from consensus.rights.grants import Grant
-from consensus.rights.reach import EVERYWHERE, NOWHERE, Reach
+from consensus.rights.reach import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.store.state import State
 
 
@@ -31,7 +31,7 @@ class RunScope(Struct, frozen=True, kw_only=True):
     node_power: bool = False
     may_be_granted: bool = False
 
-    def limit(self, need: Need) -> Reach:
+    def limit(self, need: RequiredPermission) -> NamespaceScope:
         """Return the namespaces in which a run may exercise `need`, provided that its owner may.
 
         `api.admission.pipeline_runs` applies further limits.
@@ -40,7 +40,7 @@ class RunScope(Struct, frozen=True, kw_only=True):
             return EVERYWHERE
         if need.resource not in NAMESPACED - {"backups"} or need.permission in ("volumes:delete", "containers:exec"):
             return NOWHERE
-        return Reach(frozenset({self.namespace}))
+        return NamespaceScope(frozenset({self.namespace}))
 
 
 class InputLimit(Struct, frozen=True):
@@ -51,17 +51,17 @@ class InputLimit(Struct, frozen=True):
         approval: the command that an admin runs to lift the limit.
     """
 
-    reach: Reach
+    reach: NamespaceScope
     author: str
     approval: str
 
-    def limit(self, need: Need) -> Reach:
+    def limit(self, need: RequiredPermission) -> NamespaceScope:
         if need == CHANGE_NODES:
             return NOWHERE
         return self.reach if need.resource in NAMESPACED else EVERYWHERE
 
 
-ENROLMENT = frozenset(
+ENROLMENT_OPERATIONS = frozenset(
     {"GET /auth/me", "POST /auth/logout", "POST /auth/totp", "POST /auth/totp/confirm", "WS /requests"}
 )
 """The only operations allowed to a user who lacks a required second factor. Each request on the WebSocket is checked
@@ -115,7 +115,7 @@ class Identity(Struct, frozen=True, kw_only=True):
         return self.keys[0].expires_at_s if self.keys else None
 
     @property
-    def has_all_rights_of_user(self) -> bool:
+    def has_all_user_permissions(self) -> bool:
         """Whether the request has all of the user's permissions, that is, no API key restricts them."""
         of_user = self.grants[0]
         return all(
@@ -154,7 +154,7 @@ class Identity(Struct, frozen=True, kw_only=True):
     def access(self) -> Access:
         return min(grant.access for grant in self.grants)
 
-    def reach(self, need: Need) -> Reach:
+    def reach(self, need: RequiredPermission) -> NamespaceScope:
         """Return the namespaces in which the user has the permission `need`."""
         reach = EVERYWHERE if self.run is None else self.run.limit(need)
         for grant in self.grants:
@@ -163,14 +163,14 @@ class Identity(Struct, frozen=True, kw_only=True):
             reach &= each.limit(need)
         return reach
 
-    def authorise(self, need: Need) -> Reach:
+    def authorise(self, need: RequiredPermission) -> NamespaceScope:
         """Like `reach`, but raise PermissionDenied, naming the missing permission, if no namespace is allowed."""
         reach = self.reach(need)
         if reach.nowhere:
             raise self._denied(need)
         return reach
 
-    def authorise_in(self, need: Need, namespace: str | None) -> None:
+    def authorise_in(self, need: RequiredPermission, namespace: str | None) -> None:
         """Raise PermissionDenied, naming the missing permission, if the user lacks `need` in `namespace`.
 
         Pass None as `namespace` for resources that belong to no namespace.
@@ -182,13 +182,13 @@ class Identity(Struct, frozen=True, kw_only=True):
         """Raise PermissionDenied if the user lacks a required second factor, unless `operation` is part of its
         setup.
         """
-        if self.must_enrol and operation not in ENROLMENT:
+        if self.must_enrol and operation not in ENROLMENT_OPERATIONS:
             raise PermissionDenied(
                 f"this cluster requires two-factor authentication, which {self.username} has not set up:"
                 " set it up in the dashboard, or run `hivemind totp enable`"
             )
 
-    def _denied(self, need: Need, where: str = "") -> PermissionDenied:
+    def _denied(self, need: RequiredPermission, where: str = "") -> PermissionDenied:
         if self.run is not None and not self.run.limit(need).holds(self.run.namespace):
             return PermissionDenied(f"this needs permission {need.permission}, which a deploy from git never has")
         roles = (

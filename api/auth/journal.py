@@ -21,7 +21,7 @@ log = structlog.get_logger()
 
 MAX_WAITING = 2000
 MAX_BATCH = 200
-PAUSE_S = 1.0
+FLUSH_DELAY_S = 1.0
 KEY_USE_PRECISION_S = 60.0
 _MAX_TEXT = 200
 
@@ -75,7 +75,7 @@ class Journal:
         self._notes.append(note)
         self._news.set()
 
-    def note_request(
+    def record_request(
         self, identity: Identity, *, address: str, action: str, target: str, outcome: str, message: str
     ) -> None:
         """Add an audit record for an authenticated request, including its API key or login."""
@@ -91,7 +91,7 @@ class Journal:
             session_id=identity.session_id,
         )
 
-    def note_key_use(self, key_id: str) -> None:
+    def record_key_use(self, key_id: str) -> None:
         key, now_s = self._deps.replica.state.api_keys.get(key_id), self._deps.now_s()
         if key is None or now_s - max(key.last_used_s or 0, self._key_uses.get(key_id, 0)) < KEY_USE_PRECISION_S:
             return
@@ -101,7 +101,7 @@ class Journal:
     async def run(self) -> None:
         while True:
             await self._news.wait()
-            await trio.sleep(PAUSE_S)
+            await trio.sleep(FLUSH_DELAY_S)
             await self.flush()
 
     async def flush(self) -> None:

@@ -15,7 +15,7 @@ from msgspec import Struct
 from consensus.clock_steps import TOLERANCE_S
 
 MAX_KEYS = 10_000
-FORGET_S = 900.0
+FAILURE_TTL_S = 900.0
 
 
 class _Rule(Struct, frozen=True):
@@ -55,7 +55,7 @@ class Lockout:
     def failed(self, username: str, address: str, now_s: float) -> None:
         for key, rule in _keys(username, address):
             known = self._failures.get(key)
-            if known is None or known.last_s < now_s - FORGET_S:
+            if known is None or known.last_s < now_s - FAILURE_TTL_S:
                 known = self._failures[key] = _Failures(0, now_s, now_s)
             known.count += 1
             known.last_s = now_s
@@ -70,14 +70,14 @@ class Lockout:
 
         Otherwise an attacker could log in to their own account to get more attempts at other accounts.
         """
-        self._failures.pop(_at(username, address), None)
+        self._failures.pop(_make_address_key(username, address), None)
 
 
-def _at(username: str, address: str) -> str:
+def _make_address_key(username: str, address: str) -> str:
     return f"{username}@{address}"
 
 
 def _keys(username: str, address: str) -> Iterator[tuple[str, _Rule]]:
-    yield _at(username, address), _AT_ADDRESS
+    yield _make_address_key(username, address), _AT_ADDRESS
     yield f"@{address}", _ADDRESS
     yield f"{username}@", _USER

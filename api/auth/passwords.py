@@ -46,15 +46,15 @@ class Argon2Hasher:
         self._limiter = trio.CapacityLimiter(at_once)
 
     async def hash(self, password: str) -> str:
-        self._refuse_crowds()
+        self._reject_if_overloaded()
         return await trio.to_thread.run_sync(hash_password, password, limiter=self._limiter)
 
     async def verify(self, password_hash: str, password: str) -> bool:
         if len(password.encode()) > MAX_PASSWORD_BYTES:
             return False
-        self._refuse_crowds()
+        self._reject_if_overloaded()
         return await trio.to_thread.run_sync(verify_password, password_hash, password, limiter=self._limiter)
 
-    def _refuse_crowds(self) -> None:
+    def _reject_if_overloaded(self) -> None:
         if self._limiter.statistics().tasks_waiting >= MAX_WAITING:
             raise Unavailable("too many passwords are being checked now; try again")

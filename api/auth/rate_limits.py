@@ -16,7 +16,7 @@ MINUTE_S = 60.0
 HOUR_S = 3600.0
 KEY_BUDGETS_PER_USER = 10
 """All API keys of a user share this many budgets, so that creating more keys does not bypass the limit."""
-FREE_READER = "hivemind-client"
+EXEMPT_USER_AGENT = "hivemind-client"
 """The User-Agent of the CLI and the bundled clients, whose reads and WebSockets are exempt from the hourly limits. The
 dashboard reads through a WebSocket, which is also exempt.
 """

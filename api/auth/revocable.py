@@ -14,7 +14,7 @@ from api.http.responses import StreamedBody
 from consensus.replica.state_machine import StateMachine
 
 
-class RevocablePieces(AsyncIterator[bytes]):
+class RevocableChunks(AsyncIterator[bytes]):
     """Forwards the chunks of `pieces`, and raises AuthenticationFailed once the credentials are revoked."""
 
     def __init__(self, pieces: AsyncIterator[bytes], identity: Identity, replica: StateMachine) -> None:
@@ -30,15 +30,15 @@ class RevocablePieces(AsyncIterator[bytes]):
 
 
 class RevocableBody:
-    """Wraps a streamed response body in `RevocablePieces`."""
+    """Wraps a streamed response body in `RevocableChunks`."""
 
     def __init__(self, body: StreamedBody, identity: Identity, replica: StateMachine) -> None:
         self._body = body
         self._identity = identity
         self._replica = replica
 
-    async def __aenter__(self) -> RevocablePieces:
-        return RevocablePieces(await self._body.__aenter__(), self._identity, self._replica)
+    async def __aenter__(self) -> RevocableChunks:
+        return RevocableChunks(await self._body.__aenter__(), self._identity, self._replica)
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None

@@ -11,19 +11,19 @@ from api.auth.identity import Identity, RunScope
 from api.auth.run_tokens import RunClaims
 from api.http.errors import AuthenticationFailed
 from consensus.log.features import OWNERS
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.pipeline import Pipeline
 from consensus.model.user import Role
 from consensus.queries import owners
 from consensus.rights import grants
-from consensus.rights.access import SEE_ENV
+from consensus.rights.access import VIEW_ENV
 from consensus.store.state import State
 
 
 def advise_adoption(state: State, pipeline: Pipeline) -> str:
     if state.feature_level < OWNERS:
         return "whoever saves the stack's settings again becomes its owner"
-    return f"`hivemind owner set pipeline {in_command(pipeline.name, pipeline.namespace)}` makes you its owner"
+    return f"`hivemind owner set pipeline {format_for_command(pipeline.name, pipeline.namespace)}` makes you its owner"
 
 
 def identify_run(state: State, claims: RunClaims, now_s: float) -> Identity:
@@ -44,7 +44,7 @@ def identify_run(state: State, claims: RunClaims, now_s: float) -> Identity:
         attempt=run.attempt,
         pipeline=pipeline.name,
         namespace=pipeline.namespace,
-        node_power=owners.may_use_power(state, pipeline, now_s),
+        node_power=owners.may_use_node_privileges(state, pipeline, now_s),
         may_be_granted=pipeline.preview_of is None and state.feature_level >= OWNERS,
     )
     return replace(owner, run=scope, login=f"run:{short(pipeline.name)}", session_id=run.id)
@@ -53,13 +53,13 @@ def identify_run(state: State, claims: RunClaims, now_s: float) -> Identity:
 def find_owner_identity(state: State, pipeline: Pipeline, now_s: float) -> Identity:
     """Return the identity of a stack pipeline's owner, with their current permissions. Raises AuthenticationFailed."""
     owner = owners.find_owner(state, "pipeline", pipeline.name)
-    absence = "the stack's owner was deleted" if owner is None else owners.explain_absence(state, owner, now_s)
+    absence = "the stack's owner was deleted" if owner is None else owners.explain_inactive_user(state, owner, now_s)
     if owner is None or absence:
         raise AuthenticationFailed(f"{absence}; {advise_adoption(state, pipeline)}")
     user, keys, given = state.users[owner.user_id], owners.trace_keys(state, owner), owners.list_grants(state, owner)
     # Restrict to the namespace: its members wrote a preview's settings, and may have edited those of another user's
     # stack.
-    is_borrowed = pipeline.author_rights == "namespaces" and all(each.reach(SEE_ENV).everywhere for each in given)
+    is_borrowed = pipeline.author_rights == "namespaces" and all(each.reach(VIEW_ENV).everywhere for each in given)
     if pipeline.preview_of is not None or is_borrowed:
         given = (*given, grants.of_namespaces(Role.OPERATOR, [pipeline.namespace]))
     return Identity(

@@ -21,7 +21,7 @@ from consensus.queries.second_factors import is_kept_token
 from consensus.store.state import State
 
 _ALGORITHM = "EdDSA"
-PASSWORD = "password"
+PASSWORD_LOGIN = "password"
 """The login method assumed for a token without a `login` claim. Earlier releases had no other method."""
 _MAX_AHEAD_S = 2 * 86400.0
 """Tokens last a day, so one that starts and ends further in the future than this was issued by a clock that was
@@ -45,13 +45,13 @@ class _KeyPair(Struct, frozen=True):
 
 
 @lru_cache(maxsize=4)
-def _pair(key: bytes) -> _KeyPair:
+def _make_key_pair(key: bytes) -> _KeyPair:
     private = Ed25519PrivateKey.from_private_bytes(key)
     return _KeyPair(private, hashlib.sha256(private.public_key().public_bytes_raw()).hexdigest()[:16])
 
 
 def issue(
-    user: User, *, key: bytes, token_id: str, now_s: float, lifetime_s: float, login: str = PASSWORD
+    user: User, *, key: bytes, token_id: str, now_s: float, lifetime_s: float, login: str = PASSWORD_LOGIN
 ) -> tuple[str, float]:
     """Create a token for `user`, and return it with its expiry (Unix time). `login` is as in `AuditNote`."""
     expires_at_s = int(now_s + lifetime_s)
@@ -64,19 +64,19 @@ def issue(
         "ver": user.credentials_version,
         "login": login,
     }
-    pair = _pair(key)
+    pair = _make_key_pair(key)
     token = jwt.encode(claims, pair.private, algorithm=_ALGORITHM, headers={"kid": pair.id})
     return token, float(expires_at_s)
 
 
-def signer(token: str, keys: Sequence[bytes]) -> bytes:
+def find_signing_key(token: str, keys: Sequence[bytes]) -> bytes:
     """Return the key that the token's `kid` header names, or the first of `keys` if it names none of them.
 
     Raises:
         jwt.InvalidTokenError: `token` is not a JWT.
     """
     key_id = jwt.get_unverified_header(token).get("kid")
-    return next((key for key in keys if _pair(key).id == key_id), keys[0])
+    return next((key for key in keys if _make_key_pair(key).id == key_id), keys[0])
 
 
 def verify(token: str, keys: Sequence[bytes]) -> TokenClaims:
@@ -86,7 +86,7 @@ def verify(token: str, keys: Sequence[bytes]) -> TokenClaims:
         AuthenticationFailed: the token is malformed, or was not signed by any of `keys`.
     """
     try:
-        pair = _pair(signer(token, keys))
+        pair = _make_key_pair(find_signing_key(token, keys))
         claims: dict[str, Any] = jwt.decode(
             token,
             pair.private.public_key(),
@@ -104,7 +104,7 @@ def verify(token: str, keys: Sequence[bytes]) -> TokenClaims:
         expires_at_s=float(claims["exp"]),
         credentials_version=claims["ver"],
         issued_at_s=float(claims["iat"]),
-        login=str(claims.get("login", PASSWORD)),
+        login=str(claims.get("login", PASSWORD_LOGIN)),
     )
 
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 MIN_LENGTH = 8
 _SERVICE = "hivemind"
-_MOST_COMMON = 1000
+_TOP_COMMON_COUNT = 1000
 """This many passwords from the top of the list are also rejected with a suffix such as ``123!`` or a year."""
-_LONGEST_ENDING = 5
+_MAX_SUFFIX_LENGTH = 5
 _DECORATION = string.digits + string.punctuation + " "
 _LOOKALIKES = str.maketrans("@$013", "asoie")
 _ROWS = (string.ascii_lowercase, "01234567890", "qwertyuiop", "qwertzuiop", "azertyuiop", "asdfghjkl", "zxcvbnm")
@@ -51,9 +51,9 @@ def _is_common(text: str) -> bool:
     ranks, stem = _read_ranks(), text.rstrip(_DECORATION)
     if text in ranks:
         return True
-    is_short_ending = len(text) - len(stem) <= _LONGEST_ENDING
+    is_short_ending = len(text) - len(stem) <= _MAX_SUFFIX_LENGTH
     stems = (stem, stem.translate(_LOOKALIKES))
-    return is_short_ending and any(ranks.get(each, _MOST_COMMON) < _MOST_COMMON for each in stems)
+    return is_short_ending and any(ranks.get(each, _TOP_COMMON_COUNT) < _TOP_COMMON_COUNT for each in stems)
 
 
 def _is_pattern(text: str) -> bool:

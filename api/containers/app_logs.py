@@ -17,7 +17,7 @@ from consensus.store.state import State
 from runtime.container_access import ContainerGone, GatewayError, LogLine, LogSearch
 from runtime.gateway.client import ContainerGateway
 
-AT_ONCE = 64
+MAX_CONCURRENT_LOGS = 64
 """Maximum number of container logs that are read concurrently. The others wait until one of these ends."""
 
 
@@ -111,7 +111,7 @@ class _Reader:
         self._query = query
         self._now_s = now_s
         self._former = {task.id: task for task in former if query.container in ("", *task.containers)}
-        self._limiter = trio.CapacityLimiter(AT_ONCE)
+        self._limiter = trio.CapacityLimiter(MAX_CONCURRENT_LOGS)
 
     async def run(self, send: trio.MemorySendChannel[list[LogLine]], notices: list[LogLine]) -> None:
         known: set[str] = set()

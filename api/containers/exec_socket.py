@@ -15,7 +15,7 @@ import trio
 from msgspec import Struct
 
 from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason, Socket
-from api.http.closing import Closing
+from api.http.closing import ShutdownSignal
 from api.http.errors import InvalidRequest
 from api.http.responses import encode
 from runtime.container_access import ExecStream, GatewayError
@@ -24,8 +24,8 @@ STDIN, STDOUT, STDERR = 0, 1, 2
 _CHANNELS = {"stdout": bytes([STDOUT]), "stderr": bytes([STDERR])}
 DEFAULT_COMMAND = ("sh",)
 MAX_SIZE = 65535
-FAILED = 1011
-UNREADABLE = 1003
+CLOSE_INTERNAL_ERROR = 1011
+CLOSE_UNSUPPORTED_DATA = 1003
 LINGER_S = 5.0
 """How long the connection stays open after the Close frame if the client does not acknowledge it."""
 
@@ -59,7 +59,7 @@ def parse_command(text: str | None) -> tuple[str, ...]:
 
 
 async def run(
-    socket: Socket, command: ExecStream, closing: Closing, *, check_s: float, still_allowed: Callable[[], bool]
+    socket: Socket, command: ExecStream, closing: ShutdownSignal, *, check_s: float, still_allowed: Callable[[], bool]
 ) -> None:
     """Relay between `socket` and `command` until it exits, the server stops or the credentials become invalid.
 
@@ -83,7 +83,7 @@ async def run(
                     await end(UNAUTHENTICATED)
 
         async def take_input() -> None:
-            await end(await _take_input(socket, command))
+            await end(await _forward_input(socket, command))
 
         nursery.start_soon(watch)
         nursery.start_soon(take_input)
@@ -105,23 +105,23 @@ async def _send_output(socket: Socket, command: ExecStream) -> CloseReason:
             await socket.send(_CHANNELS[stream] + data)
         await socket.send(encode(_Exit(await command.exit_code())).decode())
     except GatewayError as error:
-        return CloseReason(FAILED, str(error)[:100])
+        return CloseReason(CLOSE_INTERNAL_ERROR, str(error)[:100])
     return CloseReason(1000, "the command has ended")
 
 
-async def _take_input(socket: Socket, command: ExecStream) -> CloseReason:
+async def _forward_input(socket: Socket, command: ExecStream) -> CloseReason:
     while True:
         message = await socket.receive()
         try:
-            await _hand_over(message, command)
+            await _handle_message(message, command)
         except (msgspec.MsgspecError, ValueError) as error:
-            return CloseReason(UNREADABLE, str(error)[:100])
+            return CloseReason(CLOSE_UNSUPPORTED_DATA, str(error)[:100])
         except (GatewayError, OSError):
             # The command has ended or closed its stdin. `_send_output` sends the rest of the output, or the error.
             await trio.sleep_forever()
 
 
-async def _hand_over(message: str | bytes, command: ExecStream) -> None:
+async def _handle_message(message: str | bytes, command: ExecStream) -> None:
     if isinstance(message, bytes):
         if message[:1] != bytes([STDIN]):
             raise ValueError("expected channel 0 (stdin)")

@@ -13,7 +13,7 @@ from api.http.errors import InvalidRequest
 from runtime.container_access import LogLine
 
 HEADER = "x-hivemind-log-cursor"
-_START = "*"
+_DEFAULT_POSITION_KEY = "*"
 """The key of the default position, which applies to containers from which the client has received no line."""
 
 
@@ -53,7 +53,7 @@ class LogCursor:
             raise InvalidRequest(f"header X-Hivemind-Log-Cursor: {error}") from None
         self.resumes_at_s = min((each.time_s for each in self._known.values()), default=None)
         self._positions = dict(self._known)
-        self._changed = {} if self._known else {_START: Position(start_s)}
+        self._changed = {} if self._known else {_DEFAULT_POSITION_KEY: Position(start_s)}
         self._skipped: dict[str, int] = {}
         self._caught_up: set[str] = set()
 
@@ -74,7 +74,7 @@ class LogCursor:
         return changed
 
     def _is_known(self, line: LogLine) -> bool:
-        known = self._known.get(line.source) or self._known.get(_START)
+        known = self._known.get(line.source) or self._known.get(_DEFAULT_POSITION_KEY)
         if known is None or line.timestamp_s != known.time_s:
             return known is not None and line.timestamp_s < known.time_s
         if not known.lines or line.source in self._caught_up:

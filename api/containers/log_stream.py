@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from api.containers.log_cursor import LogCursor, Notice, Position
 from api.deps import ClusterView
-from api.http.closing import Closing
+from api.http.closing import ShutdownSignal
 from api.http.liveness import compute_next_check_s, is_cut_off
 from api.http.responses import encode
 from consensus import clock
@@ -52,7 +52,7 @@ def prefix_times(lines: Iterable[LogLine]) -> list[LogLine]:
     return [replace(line, text=b"%b %b" % (format_utc(line.timestamp_s).encode(), line.text)) for line in lines]
 
 
-def add_times(form: LogForm) -> LogForm:
+def add_times(form: LogFormat) -> LogFormat:
     """Return a variant of `form` that shows timestamps. Server-Sent Events already include them."""
     if form is EVENTS:
         return form
@@ -87,7 +87,7 @@ def _encode_frame(stream: str, payload: bytes) -> bytes:
     return _STREAM_NUMBERS[stream] + len(payload).to_bytes(4, "big") + payload
 
 
-class LogForm(Struct, frozen=True):
+class LogFormat(Struct, frozen=True):
     """An output format for logs. `heartbeat` is sent while idle, and readers ignore it; plain text has none."""
 
     content_type: str
@@ -95,9 +95,9 @@ class LogForm(Struct, frozen=True):
     heartbeat: bytes = b""
 
 
-TEXT = LogForm("text/plain; charset=utf-8", _encode_plain)
-EVENTS = LogForm("text/event-stream; charset=utf-8", encode_sse, b": heartbeat\n\n")
-FRAMES = LogForm(MULTIPLEXED, encode_frames, _encode_frame("stdout", b""))
+TEXT = LogFormat("text/plain; charset=utf-8", _encode_plain)
+EVENTS = LogFormat("text/event-stream; charset=utf-8", encode_sse, b": heartbeat\n\n")
+FRAMES = LogFormat(MULTIPLEXED, encode_frames, _encode_frame("stdout", b""))
 
 
 class LogBody:
@@ -113,8 +113,8 @@ class LogBody:
     def __init__(
         self,
         lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]],
-        form: LogForm,
-        closing: Closing,
+        form: LogFormat,
+        closing: ShutdownSignal,
         cluster: ClusterView,
         *,
         check_s: float,

@@ -11,7 +11,7 @@ from api.http.errors import Unavailable
 from api.http.responses import Raw
 from runtime.container_access import ExecStream
 
-MOST_BYTES = 64 * 1024 * 1024
+MAX_RESPONSE_BYTES = 64 * 1024 * 1024
 TIMEOUT_S = 30.0
 
 
@@ -53,8 +53,8 @@ async def fetch_page(connection: AbstractAsyncContextManager[ExecStream], path: 
                         raise Unavailable(f"the container responded with {event.status_code} at {path}")
                     case h11.Data():
                         body += event.data
-                        if len(body) > MOST_BYTES:
-                            raise Unavailable(f"the container responded with more than {MOST_BYTES >> 20} MiB")
+                        if len(body) > MAX_RESPONSE_BYTES:
+                            raise Unavailable(f"the container responded with more than {MAX_RESPONSE_BYTES >> 20} MiB")
                     case h11.EndOfMessage():
                         return Raw(bytes(body), content_type)
     raise Unavailable(f"the container did not respond within {TIMEOUT_S:g} s")

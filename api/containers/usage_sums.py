@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consensus.model.namespace import short
 from runtime.history.usage import Usage, UsageSeries
 
-Figures = list[float | None]
+MetricValues = list[float | None]
 """One value per interval; null if there is no data."""
 
 
@@ -36,14 +36,14 @@ class UsageSum(Struct, frozen=True, kw_only=True):
     namespace: str
     app: str
     node_id: str
-    cpu: Figures
-    memory: Figures
-    network_rx: Figures
-    network_tx: Figures
-    connections: Figures
-    requests: Figures
-    errors: Figures
-    response_time: Figures
+    cpu: MetricValues
+    memory: MetricValues
+    network_rx: MetricValues
+    network_tx: MetricValues
+    connections: MetricValues
+    requests: MetricValues
+    errors: MetricValues
+    response_time: MetricValues
 
 
 def sum_usage(answers: Mapping[str, Sequence[UsageSeries]]) -> list[UsageSum]:
@@ -72,7 +72,7 @@ def _has_memory(row: UsageSeries) -> bool:
 
 def _add_series(first: UsageSeries, second: UsageSeries) -> UsageSeries:
     one, other = first.usage, second.usage
-    added = {name: _add_figures(getattr(one, name), getattr(other, name)) for name in one.__struct_fields__}
+    added = {name: _add_values(getattr(one, name), getattr(other, name)) for name in one.__struct_fields__}
     return replace(first, usage=Usage(**added))
 
 
@@ -97,7 +97,7 @@ def _make_sum(node_id: str, row: UsageSeries) -> UsageSum:
     )
 
 
-def _add_figures(first: Figures, second: Figures) -> Figures:
+def _add_values(first: MetricValues, second: MetricValues) -> MetricValues:
     if not first or not second:
         return first or second  # a node with an earlier version lacks this metric
     return [

@@ -21,14 +21,14 @@ from api.deploy_engine.database_specs import (
 )
 from api.deploy_engine.render.passwords import uses_password
 from api.deploy_engine.settings_patch import DatabaseChange, StackSettingsChange
-from api.deploy_engine.wanted import ComposeContent, Wanted
+from api.deploy_engine.wanted import ComposeContent, DesiredObjects
 from api.http.errors import Conflict
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.added_database import IMAGE_LABEL, find_added_volume
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.database import guess_major
 from consensus.model.database_settings import DatabaseSettings
-from consensus.model.namespace import in_command
+from consensus.model.namespace import format_for_command
 from consensus.model.setting import section_of
 from consensus.model.stack_settings import StackSettings
 from consensus.model.volume_group import PolicyRequest
@@ -43,7 +43,7 @@ _PASSWORD_BYTES = 24
 
 
 def complete_databases(
-    state: State, stack: str, body: StackSettingsChange, settings: StackSettings, running: Wanted
+    state: State, stack: str, body: StackSettingsChange, settings: StackSettings, running: DesiredObjects
 ) -> StackSettingsChange:
     """Return `body` with the spec and all fields filled in for each database that it adds or changes.
 
@@ -100,7 +100,7 @@ def _change_image(state: State, stack: str, spec: AppSpec, image: str) -> AppSpe
     if spec.database is not None and image != spec.image and len({major, guess_major(image)} - {None}) > 1:
         raise Conflict(
             f"services.{spec.name}.database.image: another major version cannot read the data; convert it with"
-            f" `hivemind database upgrade {in_command(spec.name, stack)} --image {image}`"
+            f" `hivemind database upgrade {format_for_command(spec.name, stack)} --image {image}`"
         )
     return replace(spec, image=image)
 
@@ -121,7 +121,7 @@ def keep_database_images(state: State, stack: str, settings: StackSettings) -> S
 def _find_data_image(state: State, stack: str, name: str) -> str:
     """Return the image of a database's server, or else the image recorded on its volume, or else ""."""
     if (app := find_row(state, "apps", stack, name)) is not None and find_added_volume(app.spec) is not None:
-        return find_coming_spec(state, app).image
+        return find_target_spec(state, app).image
     volume = find_row(state, "volumes", stack, name_volume(name))
     return "" if volume is None else volume.labels.get(IMAGE_LABEL, "")
 
@@ -131,7 +131,7 @@ def list_absent_databases(state: State, stack: str, settings: StackSettings) -> 
     return [name for name in settings.databases if find_row(state, "apps", stack, name) is None]
 
 
-def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
+def provide_databases(state: State, stack: str, wanted: DesiredObjects) -> DesiredObjects:
     """Return `wanted` with the networks, volume settings and passwords of its add-on databases. Raises `Conflict`."""
     if (settings := wanted.settings) is None or not (names := sorted(settings.databases.keys() & wanted.apps.keys())):
         return wanted
@@ -155,7 +155,7 @@ def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
             if has_volume:
                 raise Conflict(
                     f"database {name}: volume {volume} exists, but the secret with its password was deleted. Create it"
-                    f" again with `hivemind secret create {in_command(password, stack)}`, or choose another name"
+                    f" again with `hivemind secret create {format_for_command(password, stack)}`, or choose another name"
                 )
             contents[password] = ComposeContent(content=secrets.token_hex(_PASSWORD_BYTES), labels={STACK_LABEL: stack})
     return replace(wanted, apps=apps, volumes=volumes, secrets=contents, volume_policies=policies)

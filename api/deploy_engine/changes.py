@@ -9,14 +9,14 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.moves import Entrances, list_moving
+from api.deploy_engine.moves import Endpoints, list_moving
 from api.deploy_engine.notes import Note
 from api.deploy_engine.volume_policies import describe_policy, list_policy_changes
-from api.deploy_engine.wanted import HOOK, ComposeContent, Owner, Wanted
+from api.deploy_engine.wanted import HOOK, ComposeContent, DesiredObjects, Owner
 from api.dispatch.batch import Operation
 from api.specs.image_pins import unpin
 from consensus.apply.naming import as_written
-from consensus.apply.stack_rollouts import find_coming_spec, find_running_deployment
+from consensus.apply.stack_rollouts import find_running_deployment, find_target_spec
 from consensus.log.features import ENDING_APPS, STACK_STATES
 from consensus.model.anonymous_volume import upgraded
 from consensus.model.app import App
@@ -27,7 +27,7 @@ from consensus.model.mount_passwords import hide_passwords
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.spec_merge import sort_keyed_lists
-from consensus.model.versions import version_id, written
+from consensus.model.versions import encode_as_text, version_id
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
@@ -39,7 +39,7 @@ from consensus.queries.migrations import needs_request
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.new_versions import awaits_version
 from consensus.queries.volume_groups import find_policy
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.names import find_key, find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -49,11 +49,11 @@ W = TypeVar("W", bound=WorkloadSpec)
 Verb = Literal["create", "update", "start", "stop", "restart", "run", "delete", "none"]
 
 
-DISMISS = Need(Access.OPERATE, "deployments:update")
+DISMISS = RequiredPermission(Access.OPERATE, "deployments:update")
 """The permission required for the `dismisses` option of `plan_changes`."""
 
 
-class Planned(Struct, frozen=True):
+class PlannedChange(Struct, frozen=True):
     """The planned change to one object in a deploy.
 
     Attributes:
@@ -83,7 +83,7 @@ class Planned(Struct, frozen=True):
     follow_ups: tuple[Operation, ...] = ()
     warning: str = ""
 
-    def complete_body(self, complete: Callable[[Any], WorkloadSpec]) -> Planned:
+    def complete_body(self, complete: Callable[[Any], WorkloadSpec]) -> PlannedChange:
         """Return a copy whose operation has `complete(spec)` as its body."""
         if self.operation is None or self.spec is None:
             return self
@@ -104,13 +104,13 @@ def _refuse_foreign(kind: str, name: str, namespace: str, owner: Owner | None) -
 def plan_changes(
     state: State,
     namespace: str,
-    wanted: Wanted,
+    wanted: DesiredObjects,
     *,
     owner: Owner | None = None,
     prune: bool = False,
     same_secrets: Collection[str] = (),
     dismisses: bool = False,
-) -> Iterator[Planned]:
+) -> Iterator[PlannedChange]:
     """Yield the changes that bring a namespace to the desired state, in execution order.
 
     An app is compared with what it actually runs. It is therefore also updated if its secrets or configs change, or if
@@ -135,7 +135,7 @@ def plan_changes(
         # First, because another app may take over a published port.
         for name in present.keys() - wanted.apps.keys() - wanted.jobs.keys():
             if HOOK not in present[name].spec.labels:
-                yield Planned("app", name, "delete", _make_operation("DELETE", f"/apps/{name}", namespace))
+                yield PlannedChange("app", name, "delete", _make_operation("DELETE", f"/apps/{name}", namespace))
     yield from _plan_volumes(state, namespace, wanted)
     contents = list(_plan_contents(state, namespace, wanted, same_secrets))
     yield from contents
@@ -149,12 +149,12 @@ def plan_changes(
         if app is None:
             if _find_key(state, "apps", namespace, name) in state.apps:
                 raise _refuse_foreign("app", name, namespace, owner)
-            yield Planned("app", name, "create", _make_operation("POST", "/deploy", namespace), spec)
+            yield PlannedChange("app", name, "create", _make_operation("POST", "/deploy", namespace), spec)
             continue
         if is_held(state, app.name):
-            yield Planned("app", name, "none", warning=explain_hold(app.name))
+            yield PlannedChange("app", name, "none", warning=explain_hold(app.name))
             continue
-        planned = _plan_app(state, app, wanted, is_renewed=_uses(spec, renewed))
+        planned = _plan_app(state, app, wanted, is_renewed=_mounts_renewed(spec, renewed))
         if planned.verb == "none" and name in wanted.restarts:
             restart = _make_operation("POST", "/restart", namespace, {"name": name})
             planned = replace(planned, verb="restart", operation=restart)
@@ -168,15 +168,17 @@ def plan_changes(
     yield from _plan_jobs(state, namespace, wanted, owner, prune=prune)
 
 
-def _plan_kind_changes(state: State, namespace: str, wanted: Wanted, owner: Owner | None) -> Iterator[Planned]:
+def _plan_kind_changes(
+    state: State, namespace: str, wanted: DesiredObjects, owner: Owner | None
+) -> Iterator[PlannedChange]:
     """Plan the deletion of `owner`'s apps that become jobs, and vice versa. An app and a job cannot share a name."""
     for kind, table, names in (("app", "apps", wanted.jobs), ("job", "jobs", wanted.apps)):
         for name, row in _map_present(state, table, namespace, names, None).items():
             if owner is not None and owner.claims(row.spec.labels, is_wanted=False):
-                yield Planned(kind, name, "delete", _make_operation("DELETE", f"/{table}/{name}", namespace))
+                yield PlannedChange(kind, name, "delete", _make_operation("DELETE", f"/{table}/{name}", namespace))
 
 
-def _plan_release(state: State, app: App, moving: Entrances) -> Operation:
+def _plan_release(state: State, app: App, moving: Endpoints) -> Operation:
     """Plan an update that removes the `moving` domains and ports from an app.
 
     It needs no new replicas, so it frees them within the same log entry.
@@ -187,7 +189,7 @@ def _plan_release(state: State, app: App, moving: Entrances) -> Operation:
     return _make_operation("PUT", f"/apps/{short(app.name)}", app.spec.namespace, _make_body(spec))
 
 
-def name_old_versions(state: State, spec: W) -> W:
+def pins_to_request(state: State, spec: W) -> W:
     """Convert a stored spec's pinned secret and config versions into the form used in a request.
 
     Only versions that still exist and are not the newest are named. An add-on database's password version is never
@@ -219,17 +221,17 @@ def as_request(state: State, stored: W) -> W:
     def release(table: str, mount: DataMount) -> DataMount:
         return _follow_newest(mount) if app is not None and awaits_version(state, app, table, mount) else mount
 
-    return name_old_versions(state, as_written(state, data_uses.map_data_mounts(stored, release), pins=True))
+    return pins_to_request(state, as_written(state, data_uses.map_data_mounts(stored, release), pins=True))
 
 
 def _follow_newest(mount: DataMount) -> DataMount:
     return replace(mount, pinned=0, version=None, skipped=0)
 
 
-def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Planned:
+def _plan_app(state: State, app: App, wanted: DesiredObjects, *, is_renewed: bool) -> PlannedChange:
     """Plan the change to an existing app. `is_renewed` says that one of its secrets or configs gets a new version."""
     name, namespace = short(app.name), app.spec.namespace
-    spec, deployment, coming = wanted.apps[name], find_running_deployment(state, app), find_coming_spec(state, app)
+    spec, deployment, coming = wanted.apps[name], find_running_deployment(state, app), find_target_spec(state, app)
     # The number of replicas of a global app follows from the nodes.
     is_unsized = name in wanted.unsized or (spec.is_global and coming.is_global)
     resumes = wanted.starts and is_stopped(state, app) and (is_unsized or spec.replicas > 0)
@@ -249,20 +251,20 @@ def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Pl
     # Without a record of the stop, a start might bring another number of replicas than the file's.
     is_known = not resumes or app.name in state.stopped_apps
     if starts and is_known and deployment is None and is_wanted(replace(coming, replicas=replicas)):
-        return Planned("app", name, "start", start)
+        return PlannedChange("app", name, "start", start)
     if not resumes and is_wanted(coming):
-        return Planned("app", name, "none", deployment_id=None if deployment is None else deployment.id)
+        return PlannedChange("app", name, "none", deployment_id=None if deployment is None else deployment.id)
     if not resumes and deployment is not None and is_wanted(app.spec):
         rollback = _make_operation("POST", f"/deployments/{deployment.id}/rollback", namespace)
         retries = (start,) if wanted.starts and spec.replicas and needs_request(state, app) else ()
         after = as_written(state, app.spec)
-        return Planned("app", name, "update", rollback, before=coming, after=after, follow_ups=retries)
+        return PlannedChange("app", name, "update", rollback, before=coming, after=after, follow_ups=retries)
     if is_unsized and not spec.is_global:
         spec = replace(spec, replicas=replicas)
     update = _make_operation("PUT", f"/apps/{name}", namespace)
     # An update that replaces no replicas, such as a route change, would not restart the exited ones.
     follow_ups = (start,) if starts and spec.replicas else ()
-    return Planned("app", name, "update", update, spec, before=coming, after=spec, follow_ups=follow_ups)
+    return PlannedChange("app", name, "update", update, spec, before=coming, after=spec, follow_ups=follow_ups)
 
 
 def _list_outdated_mounts(state: State, spec: AppSpec) -> Iterator[DataMount]:
@@ -274,7 +276,9 @@ def _list_outdated_mounts(state: State, spec: AppSpec) -> Iterator[DataMount]:
                 yield mount
 
 
-def plan_deletions(state: State, namespace: str, wanted: Wanted, *, volumes: bool = False) -> Iterator[Planned]:
+def plan_deletions(
+    state: State, namespace: str, wanted: DesiredObjects, *, volumes: bool = False
+) -> Iterator[PlannedChange]:
     """Plan the deletion of the existing objects in `wanted`. Volumes are included only if `volumes` is set."""
     kinds: tuple[tuple[str, str, str, Iterable[str]], ...] = (
         ("app", "apps", "apps", wanted.apps),
@@ -291,10 +295,10 @@ def plan_deletions(state: State, namespace: str, wanted: Wanted, *, volumes: boo
                 if kind == "volume":
                     # Force it, because the apps' containers are still stopping.
                     operation = replace(operation, path=f"{operation.path}&force=true")
-                yield Planned(kind, name, "delete", operation)
+                yield PlannedChange(kind, name, "delete", operation)
     for name in wanted.policies:
         if name in state.network_policies:
-            yield Planned(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
+            yield PlannedChange(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
 
 
 def _list_owned(state: State, table: str, namespace: str, owner: Owner) -> list[Any]:
@@ -311,56 +315,58 @@ def _map_present(state: State, table: str, namespace: str, names: Iterable[str],
 
 
 def _plan_policies(
-    state: State, namespace: str, wanted: Wanted, owner: Owner | None, *, prune: bool
-) -> Iterator[Planned]:
+    state: State, namespace: str, wanted: DesiredObjects, owner: Owner | None, *, prune: bool
+) -> Iterator[PlannedChange]:
     """Plan the changes to network policies. They are applied before the apps that they protect."""
     for name, policy in wanted.policies.items():
         existing = state.network_policies.get(name)
         if existing == policy:
-            yield Planned(_POLICY, name, "none")
+            yield PlannedChange(_POLICY, name, "none")
         elif existing is None:
-            yield Planned(_POLICY, name, "create", Operation("POST", _POLICIES, _make_body(policy)))
+            yield PlannedChange(_POLICY, name, "create", Operation("POST", _POLICIES, _make_body(policy)))
         else:
             update = Operation("PUT", f"{_POLICIES}/{name}", _make_body(policy))
-            yield Planned(_POLICY, name, "update", update, before=existing, after=policy)
+            yield PlannedChange(_POLICY, name, "update", update, before=existing, after=policy)
     if not prune or owner is None:
         return
     for policy in _list_owned(state, "network_policies", namespace, owner):
         if (name := policy.name) not in wanted.policies and HOOK not in policy.labels:
-            yield Planned(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
+            yield PlannedChange(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
 
 
-def _plan_jobs(state: State, namespace: str, wanted: Wanted, owner: Owner | None, *, prune: bool) -> Iterator[Planned]:
+def _plan_jobs(
+    state: State, namespace: str, wanted: DesiredObjects, owner: Owner | None, *, prune: bool
+) -> Iterator[PlannedChange]:
     present = _map_present(state, "jobs", namespace, wanted.jobs, owner if prune else None)
     if prune and owner is not None:
         for name, each in present.items():
             labels = each.spec.labels
             is_wanted = name in wanted.jobs or name in wanted.apps
             if not is_wanted and owner.claims(labels, is_wanted=False) and HOOK not in labels:
-                yield Planned("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
+                yield PlannedChange("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
     for name, spec in wanted.jobs.items():
         job = present.get(name)
         if job is not None and owner is not None and not owner.claims(job.spec.labels, is_wanted=True):
             raise _refuse_foreign("job", name, namespace, owner)
         if job is not None and name in wanted.repeated:
-            yield Planned("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
+            yield PlannedChange("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
         if job is None or name in wanted.repeated:
-            yield Planned("job", name, "create", _make_operation("POST", "/jobs", namespace), spec)
+            yield PlannedChange("job", name, "create", _make_operation("POST", "/jobs", namespace), spec)
             continue
         if _is_same(as_written(state, job.spec), spec):
-            yield Planned("job", name, "none")
+            yield PlannedChange("job", name, "none")
             continue
         update = _make_operation("PUT", f"/jobs/{name}", namespace)
-        yield Planned("job", name, "update", update, spec, before=job.spec, after=spec)
+        yield PlannedChange("job", name, "update", update, spec, before=job.spec, after=spec)
         if _is_same(replace(as_written(state, job.spec), service_links=spec.service_links), spec):
             # The job was stored before `service_links` existed, and must not run again for it.
             continue
         # The update itself starts a job that was suspended and never ran.
         if not (spec.schedule or spec.suspended or job.next_number == 1):
-            yield Planned("job", name, "run", _make_operation("POST", f"/jobs/{name}/trigger", namespace))
+            yield PlannedChange("job", name, "run", _make_operation("POST", f"/jobs/{name}/trigger", namespace))
 
 
-def _plan_volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[Planned]:
+def _plan_volumes(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[PlannedChange]:
     for name in sorted(wanted.external):
         if _find_key(state, "volumes", namespace, name) not in state.volumes:
             raise Misplaced(
@@ -373,27 +379,27 @@ def _plan_volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[Plan
     }
     for name, volume in wanted.volumes.items():
         if _find_key(state, "volumes", namespace, name) in state.volumes:
-            yield updates.pop(name, Planned("volume", name, "none"))
+            yield updates.pop(name, PlannedChange("volume", name, "none"))
         else:
             body = {key: value for key, value in _make_body(volume).items() if key != "created_at_s"}
             if "node_id" in body:
                 body["node"] = body.pop("node_id")
             body |= _make_body(wanted.volume_policies.get(name, PolicyRequest()))
-            yield Planned("volume", name, "create", _make_operation("POST", "/volumes/create", namespace, body))
+            yield PlannedChange("volume", name, "create", _make_operation("POST", "/volumes/create", namespace, body))
     yield from updates.values()  # the volumes of individual replicas
 
 
-def _plan_policy(state: State, namespace: str, volume: Volume, request: PolicyRequest) -> Planned:
+def _plan_policy(state: State, namespace: str, volume: Volume, request: PolicyRequest) -> PlannedChange:
     name, present = short(volume.name), find_policy(state, volume.name)
     update = _make_operation("PATCH", f"/volumes/{name}", namespace, _make_body(request))
     before, after = describe_policy(present), describe_policy(request.apply_to(present))
     if present.auto_copies and request.copies == present.copies:
         # The file pins the number that Hivemind had chosen.
         before = replace(before, copies=None)
-    return Planned("volume", name, "update", update, before=before, after=after)
+    return PlannedChange("volume", name, "update", update, before=before, after=after)
 
 
-def note_volume_differences(state: State, namespace: str, wanted: Wanted) -> Iterator[Note]:
+def describe_volume_differences(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[Note]:
     """Yield a note for each existing volume that keeps settings that differ from those in `wanted`."""
     for name, volume in wanted.volumes.items():
         present = state.volumes.get(_find_key(state, "volumes", namespace, name))
@@ -413,7 +419,7 @@ def note_volume_differences(state: State, namespace: str, wanted: Wanted) -> Ite
             yield Note(f"volume {name}", f"keeps its {', '.join(kept)}: it already exists")
 
 
-def _uses(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
+def _mounts_renewed(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
     """Return whether `spec` mounts, and follows, one of the `renewed` secrets or configs."""
     return bool(renewed) and any(
         mount.version is None and mount.on_change != "none" and (kind, mount.name) in renewed
@@ -422,7 +428,9 @@ def _uses(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
     )
 
 
-def _plan_contents(state: State, namespace: str, wanted: Wanted, same_secrets: Collection[str]) -> Iterator[Planned]:
+def _plan_contents(
+    state: State, namespace: str, wanted: DesiredObjects, same_secrets: Collection[str]
+) -> Iterator[PlannedChange]:
     """Plan the changes of secrets and configs."""
     kinds = (
         ("secret", "secrets", "/security/secrets", "/security/secrets/create", "value", wanted.secrets),
@@ -435,29 +443,33 @@ def _plan_contents(state: State, namespace: str, wanted: Wanted, same_secrets: C
                 # Projects mount empty files as placeholders.
                 value["allow_empty"] = True
             row = getattr(state, table).get(_find_key(state, table, namespace, name))
-            is_same = name in same_secrets if table == "secrets" else row is not None and _has(state, row, content)
+            is_same = (
+                name in same_secrets if table == "secrets" else row is not None and _has_content(state, row, content)
+            )
             if row is not None and is_same:
-                yield Planned(kind, name, "none")
+                yield PlannedChange(kind, name, "none")
             elif row is not None:
                 operation = _make_operation("PUT", f"{path}/{name}", namespace, value)
-                yield Planned(kind, name, "update", operation, before=row, after=content)
+                yield PlannedChange(kind, name, "update", operation, before=row, after=content)
             else:
                 labels = {label: text or "" for label, text in content.labels.items()}
                 body = {"name": name, "namespace": namespace, "labels": labels, **value}
-                yield Planned(kind, name, "create", _make_operation("POST", creation, namespace, body))
+                yield PlannedChange(kind, name, "create", _make_operation("POST", creation, namespace, body))
 
 
-def _plan_certificates(state: State, namespace: str, wanted: Wanted) -> Iterator[Planned]:
+def _plan_certificates(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[PlannedChange]:
     for name, pem in wanted.certificates.items():
         row = state.certificates.get(_find_key(state, "certificates", namespace, name))
         body = {"certificate": pem.chain, "key": pem.key}
         if row is None or row.source != "uploaded":
             body |= {"name": name, "namespace": namespace}
-            yield Planned("certificate", name, "create", _make_operation("POST", "/certificates", namespace, body))
+            yield PlannedChange(
+                "certificate", name, "create", _make_operation("POST", "/certificates", namespace, body)
+            )
         elif row.issued is not None and _split_pem_blocks(row.issued.chain) <= _split_pem_blocks(pem.chain):
-            yield Planned("certificate", name, "none")
+            yield PlannedChange("certificate", name, "none")
         else:
-            yield Planned(
+            yield PlannedChange(
                 "certificate", name, "update", _make_operation("PUT", f"/certificates/{name}", namespace, body)
             )
 
@@ -467,9 +479,9 @@ def _split_pem_blocks(chain: str) -> frozenset[str]:
     return frozenset("".join(chain.split()).split("-----ENDCERTIFICATE-----")) - {""}
 
 
-def _has(state: State, row: ConfigFile, content: ComposeContent) -> bool:
+def _has_content(state: State, row: ConfigFile, content: ComposeContent) -> bool:
     stored = state.config_versions[version_id(row.name, row.version)]
-    return written(stored.content) == (content.content, content.encoding)
+    return encode_as_text(stored.content) == (content.content, content.encoding)
 
 
 def _find_key(state: State, table: str, namespace: str, name: str) -> str:
@@ -521,7 +533,7 @@ def _is_same(present: WorkloadSpec, wanted: WorkloadSpec) -> bool:
 
 def _sort(spec: WorkloadSpec) -> WorkloadSpec:
     """Sort a spec's mounts and ports, because a different order is no reason to replace a container."""
-    return sort_keyed_lists(spec).with_sides(sort_keyed_lists)
+    return sort_keyed_lists(spec).map_side_containers(sort_keyed_lists)
 
 
 def _list_digests(spec: WorkloadSpec) -> list[str]:

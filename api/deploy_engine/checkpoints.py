@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned
-from api.deploy_engine.stages import FirstStage, Plan, hold_back_traffic
+from api.deploy_engine.changes import PlannedChange
+from api.deploy_engine.stages import FirstStage, Plan, plan_adoption_stage
 from api.deploy_engine.wanted import HOOK
 from api.repeatable import RANDOM
 from api.views.stack import find_files_secret
@@ -31,7 +31,7 @@ _SERVED = (StackDeployStatus.FINISHING, StackDeployStatus.SUCCEEDED)
 def make_checkpoint(
     state: State,
     stack: str,
-    planned: Sequence[Planned],
+    planned: Sequence[PlannedChange],
     *,
     first: FirstStage | None = None,
     is_of_run: bool,
@@ -49,10 +49,10 @@ def make_checkpoint(
     known, is_changing = state.last_deploys.get(stack), any(names.values())
     extends = extends or (is_of_run and _follows_failed_runs(state, stack))
     if known is not None and (extends or (known.is_open and not is_changing)):
-        found = replace(known, before=_add(known.before, note_objects(state, stack, names)))
+        found = replace(known, before=_merge(known.before, capture_objects(state, stack, names)))
     elif is_changing or first is not None or has_more:
         earlier = None if known is None else known.before
-        before = note_objects(state, stack, names)
+        before = capture_objects(state, stack, names)
         found = StackCheckpoint(stack=stack, id=make_id(), is_of_run=is_of_run, before=before, earlier=earlier)
     else:
         return None
@@ -74,8 +74,8 @@ def make_adoption_checkpoint(plan: Plan) -> StackCheckpoint:
 
     A rollback to it deletes the stack's services.
     """
-    before = note_objects(plan.state, plan.stack, list_names(plan.changes))
-    coming = hold_back_traffic(plan).coming_ports
+    before = capture_objects(plan.state, plan.stack, list_names(plan.changes))
+    coming = plan_adoption_stage(plan).coming_ports
     return StackCheckpoint(stack=plan.stack, id=make_id(), is_open=True, before=before, coming_ports=coming)
 
 
@@ -95,14 +95,14 @@ def plan_checkpoint(state: State, stack: str, checkpoint: StackCheckpoint | None
     return [] if wanted == known else [SetStackCheckpoint(stack, wanted)]
 
 
-def list_names(planned: Sequence[Planned]) -> Names:
+def list_names(planned: Sequence[PlannedChange]) -> Names:
     """Return the names of the objects that a plan creates, updates or deletes, except a Helm chart's hooks."""
     changes = [each for each in planned if each.verb in ("create", "update", "delete")]
     own = [each for each in changes if each.spec is None or HOOK not in each.spec.labels]
     return {kind: [each.name for each in own if each.kind == kind] for kind in _KINDS}
 
 
-def note_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
+def capture_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
     """Capture the current state of the named objects."""
     apps = {name: find_row(state, "apps", stack, name) for name in names["app"]}
     jobs = {name: find_row(state, "jobs", stack, name) for name in names["job"]}
@@ -135,7 +135,7 @@ def _list_current_one_shots(state: State, stack: str) -> Iterator[str]:
             yield name
 
 
-def _add(known: ReplacedObjects, later: ReplacedObjects) -> ReplacedObjects:
+def _merge(known: ReplacedObjects, later: ReplacedObjects) -> ReplacedObjects:
     added = later.apps.keys() - known.apps.keys()
     return replace(
         known,

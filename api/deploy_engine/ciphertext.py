@@ -6,23 +6,23 @@ import re
 from collections.abc import Iterator
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 
 _CIPHERTEXT = re.compile(r"ENC\[AES256_GCM,data:[A-Za-z0-9+/=]*,iv:[A-Za-z0-9+/=]+,tag:[A-Za-z0-9+/=]+,type:\w+\]")
 _REFUSAL = "is ciphertext of SOPS: only whole env files, files of secrets and values of charts are decrypted"
-_MOST_NAMED = 5
+_MAX_REPORTED = 5
 
 
-def note_ciphertext(wanted: Wanted) -> list[Note]:
+def find_ciphertext(wanted: DesiredObjects) -> list[Note]:
     """Return an error note for each variable or secret, up to a limit, whose whole value is SOPS ciphertext.
 
     Files that only contain some ciphertext are accepted, because an app may run SOPS itself.
     """
     places = [place for place, text in _list_values(wanted) if _CIPHERTEXT.fullmatch(text)]
-    return [Note(place, _REFUSAL, refused=True) for place in places[:_MOST_NAMED]]
+    return [Note(place, _REFUSAL, refused=True) for place in places[:_MAX_REPORTED]]
 
 
-def _list_values(wanted: Wanted) -> Iterator[tuple[str, str]]:
+def _list_values(wanted: DesiredObjects) -> Iterator[tuple[str, str]]:
     for spec in wanted.workloads:
         for container in (spec, *spec.side_containers):
             yield from ((f"{spec.name}: variable {name}", text) for name, text in container.env.items())

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
 from api.deploy_engine.previews import make_local
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.host_access import added_capabilities, host_access, loosening_options
@@ -27,7 +27,7 @@ W = TypeVar("W", bound=WorkloadSpec)
 _TIME_ZONE_FILES = ("/etc/localtime", "/etc/timezone")
 
 
-def adapt_to_clone(state: State, namespace: str, wanted: Wanted) -> Wanted:
+def adapt_to_clone(state: State, namespace: str, wanted: DesiredObjects) -> DesiredObjects:
     """Return `wanted` with the isolation rules applied, if `namespace` is a clone.
 
     The clone keeps the domains and ports that its source stack does not use.
@@ -38,9 +38,9 @@ def adapt_to_clone(state: State, namespace: str, wanted: Wanted) -> Wanted:
     apps = {name: isolate_app(spec, source) for name, spec in wanted.apps.items()}
     jobs = {name: isolate_job(spec) for name, spec in wanted.jobs.items()}
     notes = [Note(namespace, f"it is a clone of {clone.source}, and stays isolated")]
-    notes += (note for name in apps for note in note_changes(wanted.apps[name], apps[name]))
-    notes += (note for name in jobs for note in note_changes(wanted.jobs[name], jobs[name]))
-    notes += (note for volume in wanted.volumes.values() for note in note_volume(volume))
+    notes += (note for name in apps for note in record_changes(wanted.apps[name], apps[name]))
+    notes += (note for name in jobs for note in record_changes(wanted.jobs[name], jobs[name]))
+    notes += (note for volume in wanted.volumes.values() for note in record_volume(volume))
     volumes = {name: isolate_volume(volume) for name, volume in wanted.volumes.items()}
     return replace(wanted, apps=apps, jobs=jobs, volumes=volumes, certificates={}, notes=(*wanted.notes, *notes))
 
@@ -76,7 +76,7 @@ def list_node_access(spec: WorkloadSpec) -> list[str]:
     ]
 
 
-def note_changes(given: W, isolated: W) -> Iterator[Note]:
+def record_changes(given: W, isolated: W) -> Iterator[Note]:
     if fields := list_node_access(given):
         yield Note(given.name, f"a clone has no access to nodes, so it runs without {', '.join(fields)}")
     if isinstance(given, JobSpec) and given.schedule is not None and not given.suspended:
@@ -90,7 +90,7 @@ def note_changes(given: W, isolated: W) -> Iterator[Note]:
             yield Note(given.name, f"the clone does not serve {', '.join(lost)}{', …' * bool(ports[5:])}")
 
 
-def note_volume(volume: Volume) -> Iterator[Note]:
+def record_volume(volume: Volume) -> Iterator[Note]:
     if is_shared(volume):
         yield Note(f"volume {volume.name}", f"the clone has an empty local volume instead of type {volume.type}")
 
@@ -98,7 +98,7 @@ def note_volume(volume: Volume) -> Iterator[Note]:
 def _confine(spec: W) -> W:
     mode = None if spec.network_mode == "host" else spec.network_mode
     spec = replace(spec, network_mode=mode, pid=None, ipc=None, priority_class="low-priority")
-    return _confine_container(spec).with_sides(_confine_container)
+    return _confine_container(spec).map_side_containers(_confine_container)
 
 
 def _confine_container(container: C) -> C:

@@ -10,9 +10,9 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned, as_request
+from api.deploy_engine.changes import PlannedChange, as_request
 from api.deploy_engine.equivalence import GENERATED, ReadSecret
-from api.deploy_engine.wanted import ComposeContent, Wanted
+from api.deploy_engine.wanted import ComposeContent, DesiredObjects
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.versions import Versioned, version_id
@@ -25,7 +25,7 @@ Versions = dict[tuple[str, str], int]
 _KINDS = {"secrets": "secret", "config_files": "config-file"}
 
 
-def find_held_versions(state: State, stack: str, wanted: Wanted, read: ReadSecret) -> Versions:
+def find_held_versions(state: State, stack: str, wanted: DesiredObjects, read: ReadSecret) -> Versions:
     """Return the older versions that a rollback has pinned the services to, if they have the desired contents.
 
     Writing the same content again would replace every container that mounts it, although nothing changes for them.
@@ -47,7 +47,7 @@ def find_held_versions(state: State, stack: str, wanted: Wanted, read: ReadSecre
     return held
 
 
-def keep_held_versions(state: State, stack: str, wanted: Wanted, held: Versions) -> Wanted:
+def keep_held_versions(state: State, stack: str, wanted: DesiredObjects, held: Versions) -> DesiredObjects:
     """Return `wanted` with its mounts pinned to the `held` versions, and without writing those contents again.
 
     The next new version replaces such a pin.
@@ -65,7 +65,9 @@ def keep_held_versions(state: State, stack: str, wanted: Wanted, held: Versions)
     return replace(wanted, apps={name: map_data_mounts(spec, hold) for name, spec in wanted.apps.items()}, **contents)
 
 
-def record_versions(state: State, stack: str, wanted: Wanted, planned: Sequence[Planned], held: Versions) -> Wanted:
+def record_versions(
+    state: State, stack: str, wanted: DesiredObjects, planned: Sequence[PlannedChange], held: Versions
+) -> DesiredObjects:
     """Return `wanted` with the resulting versions recorded in its source.
 
     The stack's status uses them to detect when a user has added another version.
@@ -85,14 +87,14 @@ def record_versions(state: State, stack: str, wanted: Wanted, planned: Sequence[
     return replace(wanted, rendering=replace(rendering, source=source))
 
 
-def _list_contents(wanted: Wanted) -> Iterator[tuple[str, str, ComposeContent]]:
+def _list_contents(wanted: DesiredObjects) -> Iterator[tuple[str, str, ComposeContent]]:
     for table, field in FIELDS.items():
         yield from (
             (table, name, each) for name, each in getattr(wanted, field).items() if not name.startswith(GENERATED)
         )
 
 
-def _find_held_version(state: State, table: str, row: Versioned, wanted: Wanted) -> int:
+def _find_held_version(state: State, table: str, row: Versioned, wanted: DesiredObjects) -> int:
     """Return the single older version that the services are pinned to, or 0.
 
     Also return 0 if an app or job outside this deploy would keep using the newest version.

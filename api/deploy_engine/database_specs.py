@@ -48,7 +48,7 @@ exec docker-entrypoint.sh $server "$@"
 """
 
 
-class _Kind(Struct, frozen=True, kw_only=True):
+class _ImageConventions(Struct, frozen=True, kw_only=True):
     """The conventions of a database's official image. `args` may contain the placeholder ``{password}``."""
 
     directory: str
@@ -58,20 +58,20 @@ class _Kind(Struct, frozen=True, kw_only=True):
     args: tuple[str, ...] = ()
 
 
-_KINDS: Mapping[Engine, _Kind] = {
-    "postgres": _Kind(
+_KINDS: Mapping[Engine, _ImageConventions] = {
+    "postgres": _ImageConventions(
         directory=_POSTGRES_DATA,
         # From version 18 on, the image's default is outside the volume.
         env={"PGDATA": _POSTGRES_DATA},
         password_variables=("POSTGRES_PASSWORD",),
     ),
-    "mariadb": _Kind(
+    "mariadb": _ImageConventions(
         directory="/var/lib/mysql",
         env={"MYSQL_DATABASE": "app", "MYSQL_USER": "app"},
         # Only root can restore a dump with triggers.
         password_variables=("MYSQL_PASSWORD", "MYSQL_ROOT_PASSWORD"),
     ),
-    "redis": _Kind(
+    "redis": _ImageConventions(
         directory="/data",
         variable="REDIS_URL",
         password_variables=("REDISCLI_AUTH",),

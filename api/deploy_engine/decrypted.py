@@ -10,7 +10,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from consensus.model.secret_references import SHORTEST
+from consensus.model.secret_references import MIN_SECRET_LENGTH
 
 NAME_PREFIX = "DECRYPTED_"
 """Prefix that keeps these variables' names distinct from a stack's other secret variables."""
@@ -43,7 +43,7 @@ def name_variables(decrypted: Iterable[DecryptedValue], release: str = "") -> di
     variables: dict[str, str] = {}
     seen, numbers = {"true", "false"}, count(2)
     for each in decrypted:
-        if len(each.value) >= SHORTEST and "\0" not in each.value and each.value not in seen:
+        if len(each.value) >= MIN_SECRET_LENGTH and "\0" not in each.value and each.value not in seen:
             scope = release or each.file
             suffix = "" if scope == ".env" else f"_{hashlib.sha256(scope.encode()).hexdigest()[:6]}"
             name = first = NAME_PREFIX + re.sub(r"\W", "_", each.name[-100:], flags=re.ASCII) + suffix

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.admission.host_access.programs import Author
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.held_services import find_applied_rendering
 from api.deploy_engine.stages import FirstStage, Plan
 from consensus.apply.naming import as_written
@@ -28,7 +28,7 @@ _IMAGE_FIELDS = ("image_digest", "image_architectures")
 
 
 def make_row(
-    plan: Plan, author: Author, source: DeploySource, *, deferred: Sequence[Planned] = (), **fields: Any
+    plan: Plan, author: Author, source: DeploySource, *, deferred: Sequence[PlannedChange] = (), **fields: Any
 ) -> StackDeploy:
     """Build the record of the stack's next deploy. `fields` are additional fields of the record."""
     identity, newest = author.identity, find_newest_deploy(plan.state, plan.stack)
@@ -48,7 +48,7 @@ def make_row(
     )
 
 
-def plan_begin(plan: Plan, row: StackDeploy, pending: Sequence[Planned] = ()) -> BeginStackDeploy:
+def plan_begin(plan: Plan, row: StackDeploy, pending: Sequence[PlannedChange] = ()) -> BeginStackDeploy:
     """Return the command that stores the deploy record `row`. `pending` are the changes left for a later batch."""
     objects: dict[str, dict[str, Any]] = {field: {} for field in MEMBER_KINDS.values()}
     for each in pending:
@@ -85,7 +85,7 @@ def plan_rendering(plan: Plan, first: FirstStage | None = None) -> list[SetStack
 
 
 def describe_changes(
-    state: State, planned: Sequence[Planned], deferred: Sequence[Planned] = ()
+    state: State, planned: Sequence[PlannedChange], deferred: Sequence[PlannedChange] = ()
 ) -> tuple[ObjectChange, ...]:
     """Return one change summary per object.
 
@@ -107,7 +107,7 @@ def describe_changes(
     return tuple(found.values())
 
 
-def _list_changed_fields(state: State, planned: Planned) -> tuple[str, ...]:
+def _list_changed_fields(state: State, planned: PlannedChange) -> tuple[str, ...]:
     if not (isinstance(planned.before, WorkloadSpec) and isinstance(planned.after, WorkloadSpec)):
         return ()
     before, after = as_written(state, planned.before), planned.after

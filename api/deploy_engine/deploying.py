@@ -9,18 +9,25 @@ from functools import partial
 import trio
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import DISMISS, Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
+from api.deploy_engine.changes import (
+    DISMISS,
+    Misplaced,
+    PlannedChange,
+    describe_volume_differences,
+    plan_changes,
+    plan_deletions,
+)
 from api.deploy_engine.content_versions import find_held_versions, keep_held_versions, record_versions
 from api.deploy_engine.digests import plan_with_digests
 from api.deploy_engine.endpoints import adapt_endpoints, adapt_port_modes
 from api.deploy_engine.equivalence import keep_equivalent
-from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
+from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, dry_run_plan, execute
 from api.deploy_engine.fields import PlanFields
 from api.deploy_engine.layer_data import warn_of_layer_data
 from api.deploy_engine.losses import warn_of_losses
 from api.deploy_engine.notes import Note
 from api.deploy_engine.older_mounts import downgrade_mounts
-from api.deploy_engine.outdated_jobs import note_outdated_jobs
+from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
 from api.deploy_engine.rendering import Provenance, record_digests, render_files
 from api.deploy_engine.reverts import warn_of_lost_routes, warn_of_manual_changes
 from api.deploy_engine.second_writers import check_writers
@@ -29,10 +36,10 @@ from api.deploy_engine.settings_store import plan_settings
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.submission import UNRECORDED, Submission, must_queue, predict_stops, submit
 from api.deploy_engine.substitutions import Variables
-from api.deploy_engine.takeovers import note_takeovers
+from api.deploy_engine.takeovers import warn_of_takeovers
 from api.deploy_engine.unresolved import refuse_unresolved
-from api.deploy_engine.volume_policies import note_policies
-from api.deploy_engine.wanted import Owner, Wanted
+from api.deploy_engine.volume_policies import describe_policy_effects
+from api.deploy_engine.wanted import DesiredObjects, Owner
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, Overtaken, translate_refusal
@@ -57,13 +64,13 @@ from consensus.model.secret import SecretUnavailable
 from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stack_deploys import find_newest_deploy, find_settings_version
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
-_CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
+_CHANGE_POLICIES = RequiredPermission(Access.OPERATE, "network-policies:update")
 """The permission to change network policies. They belong to no namespace, so a namespace-scoped role lacks it."""
-_READ_FILES = Need(Access.VIEW, "config-files:read")
+_READ_FILES = RequiredPermission(Access.VIEW, "config-files:read")
 _UNKNOWN = Provenance()
 _TABLES = {"secret": "secrets", "config-file": "config_files"}
 
@@ -71,7 +78,7 @@ _TABLES = {"secret": "secrets", "config-file": "config_files"}
 async def deploy(
     call: Call,
     namespace: str,
-    wanted: Wanted,
+    wanted: DesiredObjects,
     *,
     secret_variables: Variables,
     provenance: Provenance = _UNKNOWN,
@@ -128,7 +135,7 @@ async def commit(
     state, namespace, wanted, planned = whole.state, whole.stack, whole.wanted, whole.changes
     if dry_run:
         # First, because a caller may only want to know whether the user has the permissions.
-        await rehearse_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
+        await dry_run_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
     of_writers = await trio.to_thread.run_sync(check_writers, state, namespace, planned, wanted.project)
     of_layers = await warn_of_layer_data(call, whole) if _is_of_stack(call, owner) else []
     if dry_run:
@@ -150,21 +157,21 @@ async def commit(
         *await warn_of_loss(call, state, wanted.apps.values()),
     ]
     of_images = [*image_warnings, *call.image_warnings]
-    outdated = note_outdated_jobs(state, namespace, planned, call.identity.reach(get_read_need("jobs")).holds)
-    notes = [*note_takeovers(namespace, planned), *wanted.notes, *outdated]
+    outdated = warn_of_outdated_jobs(state, namespace, planned, call.identity.reach(get_read_need("jobs")).holds)
+    notes = [*warn_of_takeovers(namespace, planned), *wanted.notes, *outdated]
     lost = warn_of_lost_routes(state, namespace, planned) if _is_of_stack(call, owner) else ()
     reverts = await trio.to_thread.run_sync(list, lost)
     warnings = [*reverts, *map(str, notes), *of_writers, *done.warnings, *of_images, *ignored]
     return replace(done, warnings=[*of_layers, *warnings])
 
 
-def _plan_stored_settings(call: Call, namespace: str, wanted: Wanted) -> dict[str, Operation]:
+def _plan_stored_settings(call: Call, namespace: str, wanted: DesiredObjects) -> dict[str, Operation]:
     """Return the operations that update the stack's stored settings.
 
     Deploying files changes only the settings' record of the deploy, so this is skipped for a user who may not write
     secrets.
     """
-    needs = (Need(Access.OPERATE, f"secrets:{verb}") for verb in ("create", "update"))
+    needs = (RequiredPermission(Access.OPERATE, f"secrets:{verb}") for verb in ("create", "update"))
     may_write = all(call.identity.reach(need).holds(namespace) for need in needs)
     if wanted.settings is None or namespace in call.state.previews or not may_write:
         return {}
@@ -180,7 +187,7 @@ def check_request(call: Call, namespace: str, submission: Submission = UNRECORDE
     if call.state.feature_level < NAMES_PER_NAMESPACE:
         raise translate_refusal(refuse_level(call.state.feature_level, NAMES_PER_NAMESPACE))
     # The plan reveals which apps exist, and whether their variables have the given values.
-    call.identity.authorise_in(SEE_ENV, namespace)
+    call.identity.authorise_in(VIEW_ENV, namespace)
     submission.check(call.state)
     return call.state
 
@@ -188,7 +195,7 @@ def check_request(call: Call, namespace: str, submission: Submission = UNRECORDE
 async def prepare(
     call: Call,
     namespace: str,
-    wanted: Wanted,
+    wanted: DesiredObjects,
     seen: State,
     *,
     owner: Owner | None,
@@ -209,8 +216,8 @@ async def prepare(
         wanted = replace(wanted, policies={}, notes=(*wanted.notes, note))
 
     on_volumes = (
-        *note_volume_differences(call.state, namespace, wanted),
-        *note_policies(call.state, namespace, wanted, dry_run=dry_run),
+        *describe_volume_differences(call.state, namespace, wanted),
+        *describe_policy_effects(call.state, namespace, wanted, dry_run=dry_run),
     )
     # A dry run with stages is the first step of a deploy.
     suggests = dry_run and submission.mode == "immediate" and call.state.feature_level >= DATABASES
@@ -232,7 +239,7 @@ async def prepare(
     if is_outdated or find_settings_version(state, namespace) != find_settings_version(seen, namespace):
         raise Overtaken(f"another deploy of stack {namespace!r} has changed it meanwhile")
 
-    def plan(wanted: Wanted) -> list[Planned]:
+    def plan(wanted: DesiredObjects) -> list[PlannedChange]:
         try:
             found = plan_changes(
                 state, namespace, wanted, owner=owner, prune=prune, same_secrets=same_secrets, dismisses=dismisses
@@ -250,7 +257,7 @@ async def prepare(
         wanted, planned = kept, await trio.to_thread.run_sync(plan, kept)
     wanted = await trio.to_thread.run_sync(record_versions, state, namespace, wanted, planned, held)
 
-    def complete(planned: Sequence[Planned]) -> list[Planned]:
+    def complete(planned: Sequence[PlannedChange]) -> list[PlannedChange]:
         return [each.complete_body(lambda spec: spec) for each in planned]
 
     planned = await trio.to_thread.run_sync(complete, planned)
@@ -267,7 +274,7 @@ def _read_secret(call: Call, state: State, namespace: str, name: str, version: i
         return None
 
 
-async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[str]:
+async def _find_same_secrets(call: Call, namespace: str, wanted: DesiredObjects) -> set[str]:
     """Return the names of the secrets that already have the desired value."""
     same = set()
     for name, content in wanted.secrets.items():
@@ -280,7 +287,7 @@ async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[
 
 
 async def _prepare_fields(
-    call: Call, state: State, namespace: str, wanted: Wanted, planned: Sequence[Planned]
+    call: Call, state: State, namespace: str, wanted: DesiredObjects, planned: Sequence[PlannedChange]
 ) -> PlanFields:
     """Build the field differ for a dry run, with the file contents to show and the secret values to redact."""
     renewed = {(_TABLES[each.kind], each.name) for each in planned if each.kind in _TABLES and each.verb == "update"}
@@ -304,12 +311,17 @@ async def _prepare_fields(
     return PlanFields(state, renewed, files if may_read else None, texts)
 
 
-def _describe_plan(planned: Planned, fields: PlanFields) -> DeployedObject:
+def _describe_plan(planned: PlannedChange, fields: PlanFields) -> DeployedObject:
     return replace(describe_object(planned), fields=fields.describe(planned))
 
 
 async def delete(
-    call: Call, namespace: str, unwanted: Sequence[Wanted], *, volumes: bool = False, more: Mapping[str, Operation] = {}
+    call: Call,
+    namespace: str,
+    unwanted: Sequence[DesiredObjects],
+    *,
+    volumes: bool = False,
+    more: Mapping[str, Operation] = {},
 ) -> list[DeployedObject]:
     """Atomically delete the existing objects in `unwanted`. Volumes are deleted only if `volumes` is set."""
     if not call.identity.reach(_CHANGE_POLICIES).holds(None):

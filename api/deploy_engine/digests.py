@@ -9,20 +9,20 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.stages import Stage
-from api.deploy_engine.wanted import Owner, Wanted
+from api.deploy_engine.wanted import DesiredObjects, Owner
 from api.dispatch.call import Call
 from api.specs import image_pins
-from api.specs.identical_images import keep_identical
+from api.specs.identical_images import keep_digests_if_identical
 from api.specs.image_pins import W, list_followed_images, list_unresolved_images
 from api.specs.kept_images import RunningImages, changes_only_routes, is_from_catalog
 from api.specs.side_by_side import run_for_each
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.image import ImageFound
-from consensus.model.image_pin import map_tags
+from consensus.model.image_pin import digests_by_image
 from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.namespaces import map_namespaces
@@ -37,16 +37,16 @@ _NOT_FOLLOWED = "was not looked up, because only routes change; deploy again to 
 class PinnedPlan(Struct, frozen=True):
     """The desired objects with their image digests pinned, and the changes that apply them."""
 
-    wanted: Wanted
-    planned: list[Planned]
+    wanted: DesiredObjects
+    planned: list[PlannedChange]
     warnings: list[str]
 
 
 async def plan_with_digests(
     call: Call,
     namespace: str,
-    wanted: Wanted,
-    plan: Callable[[Wanted], list[Planned]],
+    wanted: DesiredObjects,
+    plan: Callable[[DesiredObjects], list[PlannedChange]],
     *,
     owner: Owner | None,
     stage: Stage | None,
@@ -86,7 +86,7 @@ async def plan_with_digests(
     ]
     pins = await image_pins.resolve(call, tags, namespace)
     # Services that share a tag, as a server and its worker do, must not run different versions.
-    moved = running.list_moved(pins.resolved) if owner is not None and owner.label == STACK_LABEL else []
+    moved = running.list_moved_tags(pins.resolved) if owner is not None and owner.label == STACK_LABEL else []
     for_all, for_changed = fresh.resolved | {tag: pins.resolved[tag] for tag in moved}, fresh.resolved | pins.resolved
 
     def pin_found(spec: W) -> W:
@@ -97,14 +97,16 @@ async def plan_with_digests(
     pinned = await trio.to_thread.run_sync(_map_specs, wanted, pin_found)
     pinned = await _keep_identical(call, requested, pinned, stored)
     for tag in moved:
-        if any(map_tags(spec).get(tag) == pins.resolved[tag] for spec in pinned.workloads):
+        if any(digests_by_image(spec).get(tag) == pins.resolved[tag] for spec in pinned.workloads):
             warnings.append(f"{tag}: {_SHARED}")
     if pinned != wanted:
         planned = await trio.to_thread.run_sync(plan, pinned)
     return PinnedPlan(pinned, planned, [*warnings, *running.warnings, *fresh.warnings, *pins.warnings])
 
 
-async def _keep_identical(call: Call, requested: Wanted, pinned: Wanted, stored: Sequence[WorkloadSpec]) -> Wanted:
+async def _keep_identical(
+    call: Call, requested: DesiredObjects, pinned: DesiredObjects, stored: Sequence[WorkloadSpec]
+) -> DesiredObjects:
     apps, jobs = dict(pinned.apps), dict(pinned.jobs)
 
     def has_pins(before: WorkloadSpec) -> bool:
@@ -114,22 +116,22 @@ async def _keep_identical(call: Call, requested: Wanted, pinned: Wanted, stored:
     async def keep(before: WorkloadSpec) -> None:
         name = short(before.name)
         if isinstance(before, AppSpec):
-            apps[name] = await keep_identical(call, requested.apps[name], apps[name], before)
+            apps[name] = await keep_digests_if_identical(call, requested.apps[name], apps[name], before)
         else:
-            jobs[name] = await keep_identical(call, requested.jobs[name], jobs[name], before)
+            jobs[name] = await keep_digests_if_identical(call, requested.jobs[name], jobs[name], before)
 
     await run_for_each(keep, list(filter(has_pins, stored)))
     return replace(pinned, apps=apps, jobs=jobs)
 
 
-def _list_stored(state: State, namespace: str, wanted: Wanted, owner: Owner | None) -> Iterator[WorkloadSpec]:
+def _list_stored(state: State, namespace: str, wanted: DesiredObjects, owner: Owner | None) -> Iterator[WorkloadSpec]:
     """Yield the specs of the existing apps and jobs that are in `wanted` or belong to `owner`."""
     for table, names in (("jobs", wanted.jobs), ("apps", wanted.apps)):
         home, rows = map_namespaces(state, table), getattr(state, table)
         named = [rows[key] for name in names if (key := find_key(home, namespace, name)) is not None]
         owned = [] if owner is None else list_labelled(state, table, namespace, owner.label, owner.name)
         for row in {each.name: each for each in (*owned, *named)}.values():
-            yield find_coming_spec(state, row) if isinstance(row, App) else row.spec
+            yield find_target_spec(state, row) if isinstance(row, App) else row.spec
 
 
 def _select_built(state: State, namespace: str, held: Mapping[str, ImageFound]) -> dict[str, ImageFound]:
@@ -137,7 +139,7 @@ def _select_built(state: State, namespace: str, held: Mapping[str, ImageFound]) 
     return {tag: held[tag] for tag in held if (version := state.find_held_image(tag, namespace)) and version.made_from}
 
 
-def _list_rerouted(state: State, planned: Sequence[Planned]) -> set[str]:
+def _list_rerouted(state: State, planned: Sequence[PlannedChange]) -> set[str]:
     return {
         each.name
         for each in planned
@@ -147,7 +149,7 @@ def _list_rerouted(state: State, planned: Sequence[Planned]) -> set[str]:
     }
 
 
-def _map_specs(wanted: Wanted, change: Callable[[Any], Any]) -> Wanted:
+def _map_specs(wanted: DesiredObjects, change: Callable[[Any], Any]) -> DesiredObjects:
     return replace(
         wanted,
         apps={name: change(spec) for name, spec in wanted.apps.items()},

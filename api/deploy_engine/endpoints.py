@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from consensus.log.features import FIELDS_SINCE, PUBLISH_MODES
 from consensus.model.http_route import HttpRoute
 from consensus.queries.endpoints import STABLE_ADDRESSES
 from consensus.store.state import State
 
 
-def adapt_endpoints(state: State, wanted: Wanted) -> Wanted:
+def adapt_endpoints(state: State, wanted: DesiredObjects) -> DesiredObjects:
     """Return `wanted` without the routing and addressing features that the cluster lacks, with notes on the effects."""
     wanted = _adapt_routes(state, wanted)
     notes = (*wanted.notes, *_check_addresses(state, wanted))
@@ -31,7 +31,7 @@ def adapt_endpoints(state: State, wanted: Wanted) -> Wanted:
     )
 
 
-def _adapt_routes(state: State, wanted: Wanted) -> Wanted:
+def _adapt_routes(state: State, wanted: DesiredObjects) -> DesiredObjects:
     """Drop route settings that come from Traefik labels if older nodes, which ignored those labels, lack them."""
     apps, notes = dict(wanted.apps), list(wanted.notes)
     for field, default in (("compress", False), ("hsts", None), ("strip_prefix", "")):
@@ -42,7 +42,7 @@ def _adapt_routes(state: State, wanted: Wanted) -> Wanted:
     return replace(wanted, apps=apps, notes=tuple(notes))
 
 
-def adapt_port_modes(state: State, wanted: Wanted) -> Wanted:
+def adapt_port_modes(state: State, wanted: DesiredObjects) -> DesiredObjects:
     """If some nodes do not support the `host` port mode, replace it with `ingress` and add a note."""
     if state.feature_level >= PUBLISH_MODES:
         return wanted
@@ -56,7 +56,7 @@ def adapt_port_modes(state: State, wanted: Wanted) -> Wanted:
     return replace(wanted, apps={**wanted.apps, **apps}, notes=(*wanted.notes, *notes))
 
 
-def _check_addresses(state: State, wanted: Wanted) -> Iterator[Note]:
+def _check_addresses(state: State, wanted: DesiredObjects) -> Iterator[Note]:
     if not any(map(state.filters_packets, state.nodes)):
         for name, spec in wanted.apps.items():
             if spec.endpoint_mode is not None:

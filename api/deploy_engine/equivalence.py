@@ -12,14 +12,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned, as_request
+from api.deploy_engine.changes import PlannedChange, as_request
 from api.deploy_engine.substitutions import is_variable_mount, list_references_of, map_texts
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.specs.image_pins import unpin
 from consensus.apply.manual_changes import follow_newest, normalize
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.image_pin import map_tags
+from consensus.model.image_pin import digests_by_image
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import EXPANDED_FIELDS, expand
 from consensus.model.spec_merge import apply_changes, list_differences
@@ -37,7 +37,9 @@ _IN_PLACE = ("routes", "ports", "replicas")
 _WITH_REFERENCES = EXPANDED_FIELDS | {"secrets", "sidecars", "init_containers"}
 
 
-def keep_equivalent(state: State, stack: str, wanted: Wanted, planned: Sequence[Planned], read: ReadSecret) -> Wanted:
+def keep_equivalent(
+    state: State, stack: str, wanted: DesiredObjects, planned: Sequence[PlannedChange], read: ReadSecret
+) -> DesiredObjects:
     """Return `wanted` with each equivalent service's spec replaced by the running one.
 
     If there is no such service, return the same object.
@@ -99,9 +101,9 @@ def _list_data(spec: WorkloadSpec) -> set[tuple[str, str]]:
     return {(kind, mount.name) for kind, table in kinds for mount in data_uses.list_data_mounts(spec, table)}
 
 
-def _is_equivalent(live: WorkloadSpec, spec: WorkloadSpec, wanted: Wanted, read: ReadSecret) -> bool:
-    running = map_tags(live)
-    if any(found.digest and running.get(tag) != found for tag, found in map_tags(spec).items()):
+def _is_equivalent(live: WorkloadSpec, spec: WorkloadSpec, wanted: DesiredObjects, read: ReadSecret) -> bool:
+    running = digests_by_image(live)
+    if any(found.digest and running.get(tag) != found for tag, found in digests_by_image(spec).items()):
         return False
     old, new = replace(live, **_select_in_place(live, spec)), spec
     if _count_references(old) < _count_references(new):
@@ -145,5 +147,5 @@ def _resolve(spec: WorkloadSpec, read: Callable[[DataMount], bytes | None]) -> W
         ]
         return replace(map_texts(container, lambda text: expand(text, variables)), secrets=mounts)
 
-    resolved: WorkloadSpec = resolve(spec).with_sides(resolve)
+    resolved: WorkloadSpec = resolve(spec).map_side_containers(resolve)
     return unpin(resolved)

@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.generated_secrets import permit_generated_secrets
-from api.dispatch.batch import Operation, rehearse, run_atomically
+from api.dispatch.batch import Operation, dry_run_atomically, run_atomically
 from api.dispatch.call import Call
 from api.views.differences import FieldChange
 from consensus.commands import AnyCommand
@@ -46,7 +46,7 @@ class Deployed(Struct, frozen=True):
     deploy: int | None = None
 
 
-def list_steps(planned: Sequence[Planned]) -> list[tuple[str, Operation]]:
+def list_steps(planned: Sequence[PlannedChange]) -> list[tuple[str, Operation]]:
     """Return the plan's operations in execution order, each with its title."""
     steps = [
         *((each, each.release) for each in planned),
@@ -56,15 +56,17 @@ def list_steps(planned: Sequence[Planned]) -> list[tuple[str, Operation]]:
     return [(f"{each.kind} {each.name}", operation) for each, operation in steps if operation is not None]
 
 
-async def rehearse_plan(
-    call: Call, planned: Sequence[Planned], more: Mapping[str, Operation] = {}, *, applied: bool = True
+async def dry_run_plan(
+    call: Call, planned: Sequence[PlannedChange], more: Mapping[str, Operation] = {}, *, applied: bool = True
 ) -> None:
     if steps := [*list_steps(permit_generated_secrets(call, planned)), *more.items()]:
-        await rehearse(call, [operation for _, operation in steps], [title for title, _ in steps], applied=applied)
+        await dry_run_atomically(
+            call, [operation for _, operation in steps], [title for title, _ in steps], applied=applied
+        )
 
 
 async def execute(
-    call: Call, planned: Sequence[Planned], more: Mapping[str, Operation], records: Sequence[AnyCommand] = ()
+    call: Call, planned: Sequence[PlannedChange], more: Mapping[str, Operation], records: Sequence[AnyCommand] = ()
 ) -> Deployed:
     """Commit the changes and the `records` commands atomically. Raises `ApiError`.
 
@@ -90,7 +92,7 @@ async def execute(
     return Deployed([describe_object(each, answer) for each, answer in answers], warnings)
 
 
-def describe_object(planned: Planned, done: object = None) -> DeployedObject:
+def describe_object(planned: PlannedChange, done: object = None) -> DeployedObject:
     """Describe one object's change for the client. `done` is the response of its operation."""
     return DeployedObject(
         kind=planned.kind,

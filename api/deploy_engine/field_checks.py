@@ -9,14 +9,14 @@ from collections.abc import Iterator
 
 from api.deploy_engine.render.extensions import extend_service
 from api.deploy_engine.settings_patch import ServiceChange, StackSettingsChange
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import refuse_problems
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.job import JobSpec
 from consensus.model.spec_patch import apply_patch, name_path, parse_patch
 from consensus.model.stack_settings import ServiceSettings, StackSettings
 
-_OF_DATABASES = {
+_PROTECTED_DATABASE_FIELDS = {
     "image": "`hivemind database add --image` or `hivemind database upgrade` changes it",
     "entrypoint": "it may give the server its password",
     "startup_check": "it may give the server its password",
@@ -27,7 +27,7 @@ _DEPENDENT_FIELDS = ("memswap_limit", "gpu_vendor", "without_copy", "pre_stop", 
 """Fields whose validity depends on other fields, which the files may set."""
 
 
-def check_fields(body: StackSettingsChange, settings: StackSettings, running: Wanted) -> None:
+def check_fields(body: StackSettingsChange, settings: StackSettings, running: DesiredObjects) -> None:
     """Raise `InvalidRequest` unless the request's patches and extensions are valid.
 
     `settings` must already include the request's changes.
@@ -40,7 +40,7 @@ def check_fields(body: StackSettingsChange, settings: StackSettings, running: Wa
 
 
 def _list_problems(
-    name: str, change: ServiceChange, settings: StackSettings, running: Wanted
+    name: str, change: ServiceChange, settings: StackSettings, running: DesiredObjects
 ) -> Iterator[tuple[str, str]]:
     own = settings.get_service(name)
     extensions = sorted(other for other, each in settings.services.items() if each.extends == name)
@@ -67,7 +67,7 @@ def _name_field(path: str) -> str:
     return path.partition(".")[0].partition("[")[0]
 
 
-def _find_spec(name: str, own: ServiceSettings, running: Wanted) -> AppSpec | JobSpec | None:
+def _find_spec(name: str, own: ServiceSettings, running: DesiredObjects) -> AppSpec | JobSpec | None:
     """Return the spec that tells whether the service is an app or a job, or None.
 
     It is None for a service that extends another, whose kind depends on its settings and not on what is running.
@@ -80,7 +80,7 @@ def _make_placeholder(name: str, own: ServiceSettings) -> AppSpec | JobSpec:
     return extend_service(name, app, own) if own.extends or own.has_schedule else app
 
 
-def _check_parent(parent: str, settings: StackSettings, running: Wanted) -> Iterator[str]:
+def _check_parent(parent: str, settings: StackSettings, running: DesiredObjects) -> Iterator[str]:
     own = settings.get_service(parent)
     known = sorted(name for name in running.specs.keys() - settings.databases if not settings.get_service(name).extends)
     if own.extends:
@@ -93,7 +93,7 @@ def _check_parent(parent: str, settings: StackSettings, running: Wanted) -> Iter
 
 def _check_database(own: ServiceSettings, spec: AppSpec) -> Iterator[tuple[str, str]]:
     patched, _ = apply_patch(spec, own.patch)
-    for field, reason in _OF_DATABASES.items():
+    for field, reason in _PROTECTED_DATABASE_FIELDS.items():
         if getattr(patched, field) != getattr(spec, field):
             yield f"patch.{field}", f"expected none for an added database: {reason}"
     if not (set(spec.volumes) <= set(patched.volumes) and set(spec.secrets) <= set(patched.secrets)):

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.views.differences import FieldChange, compare_files, compare_values
 from consensus.apply.naming import as_written
 from consensus.model.anonymous_volume import upgraded
@@ -20,7 +20,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.store.state import State
 
-_SHORTEST_PART = 8
+_MIN_REDACTED_LENGTH = 8
 """Shorter secret values are not redacted inside other text, because they could match by chance."""
 
 
@@ -48,14 +48,16 @@ class PlanFields:
         parts = {part for value in secret_values for part in (value, *value.splitlines())}
         # A file's changed lines may contain only part of a value, and JSON contains it in escaped form.
         parts |= {msgspec.json.encode(part).decode()[1:-1] for part in parts}
-        self._secret_parts = sorted((part for part in parts if len(part) >= _SHORTEST_PART), key=len, reverse=True)
+        self._secret_parts = sorted(
+            (part for part in parts if len(part) >= _MIN_REDACTED_LENGTH), key=len, reverse=True
+        )
 
-    def describe(self, planned: Planned) -> list[FieldChange]:
+    def describe(self, planned: PlannedChange) -> list[FieldChange]:
         """Return the changed fields of an updated object, or an empty list for any other change."""
         changes = self._compare(planned) if planned.verb == "update" else ()
         return [replace(each, old=self._hide(each.old), new=self._hide(each.new)).shorten() for each in changes]
 
-    def _compare(self, planned: Planned) -> Iterator[FieldChange]:
+    def _compare(self, planned: PlannedChange) -> Iterator[FieldChange]:
         before, after = planned.before, planned.after
         if isinstance(before, WorkloadSpec) and isinstance(after, WorkloadSpec):
             yield from _compare_specs(as_written(self._state, before), after)

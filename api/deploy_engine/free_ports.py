@@ -8,9 +8,9 @@ from collections.abc import Collection, Iterator
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from consensus.apply.naming import as_written
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app_spec import AppSpec, Port
 from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
@@ -19,7 +19,7 @@ from consensus.store.state import State
 
 FREE_PORTS = range(30000, 32768)
 """Kubernetes' range for node ports. It ends below the ports that Linux gives to outgoing connections."""
-_MOST_SHOWN = 10
+_MAX_SHOWN = 10
 
 _Number = tuple[int, str]
 """A node port and its protocol."""
@@ -27,7 +27,7 @@ _Purpose = tuple[int, str, str | None, int | None]
 """Identifies a published port: (container port, protocol, service, service port)."""
 
 
-def assign_free_ports(state: State, namespace: str, wanted: Wanted) -> Wanted:
+def assign_free_ports(state: State, namespace: str, wanted: DesiredObjects) -> DesiredObjects:
     """Return `wanted` with a node port assigned to each of its `unnumbered_ports`, and notes that list them.
 
     A port keeps the number that an earlier deploy chose. If too few ports are free, the note is an error that rejects
@@ -76,7 +76,7 @@ def _is_stored(state: State, number: _Number) -> bool:
 def _list_unindexed(state: State) -> set[_Number]:
     """Return the ports used by rollouts in progress, by the daemons, or by other programs on the nodes."""
     apps = (state.apps[name] for name in state.changing_apps)
-    used = {number for app in apps if app.rollout for number in _list_numbers(find_coming_spec(state, app))}
+    used = {number for app in apps if app.rollout for number in _list_numbers(find_target_spec(state, app))}
     for node in state.nodes.values():
         used.update((port.port, port.protocol) for port in node.taken_ports)
         used.update(((node.facts.api_port, "tcp"), (node.facts.peer_port, "tcp"), (node.facts.peer_port, "udp")))
@@ -91,7 +91,7 @@ def _map_earlier(state: State, namespace: str, name: str, given: Collection[_Num
     """Return the app's current ports in `FREE_PORTS`, except those that the file explicitly assigns (`given`)."""
     app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), namespace, name))
     earlier: dict[_Purpose, list[int]] = {}
-    for port in () if app is None else as_written(state, find_coming_spec(state, app)).ports:
+    for port in () if app is None else as_written(state, find_target_spec(state, app)).ports:
         if port.host_port is not None and port.host_port in FREE_PORTS and (port.host_port, port.protocol) not in given:
             earlier.setdefault(_get_purpose(port), []).append(port.host_port)
     return earlier
@@ -110,6 +110,6 @@ def _find_free(state: State, app: str, port: Port, taken: Collection[_Number]) -
 
 
 def _describe(ports: list[Port]) -> str:
-    shown = [f"{port.container_port} at {port.published}" for port in ports[:_MOST_SHOWN]]
+    shown = [f"{port.container_port} at {port.published}" for port in ports[:_MAX_SHOWN]]
     more = f" and {len(ports) - len(shown)} more" if len(ports) > len(shown) else ""
     return f"published on free ports of the nodes, which later deploys keep: {', '.join(shown)}{more}"

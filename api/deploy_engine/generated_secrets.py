@@ -11,7 +11,7 @@ from urllib.parse import parse_qs, urlsplit
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.database_specs import mount_password
 from api.deploy_engine.render.settings import map_generated_secrets
 from api.deploy_engine.settings_store import load_settings
@@ -21,31 +21,33 @@ from api.dispatch.call import Call
 from api.resources.names import get_read_need
 from consensus.model.secret_references import REFERENCE
 from consensus.model.stack_settings import StackSettings
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 
 
-def permit_generated_secrets(call: Call, planned: Sequence[Planned]) -> list[Planned]:
+def permit_generated_secrets(call: Call, planned: Sequence[PlannedChange]) -> list[PlannedChange]:
     """Return the changes, with those that copy a stored setting into a secret needing only the deploy's permission.
 
     Also allows the request to mount these secrets from now on. Raises `ApiError`.
     """
     load = cache(partial(load_settings, call))
     for stack in {each.spec.namespace for each in planned if each.spec is not None}:
-        if call.identity.reach(SEE_ENV).holds(stack) and not call.identity.reach(get_read_need("secrets")).holds(stack):
+        if call.identity.reach(VIEW_ENV).holds(stack) and not call.identity.reach(get_read_need("secrets")).holds(
+            stack
+        ):
             passwords = (mount_password(name).name for name in load(stack).databases)
             call.usable_secrets |= {(stack, name) for name in (*_map_values(load(stack)), *passwords)}
 
-    def permit(change: Planned) -> Planned:
+    def permit(change: PlannedChange) -> PlannedChange:
         operation = change.operation
         if change.kind != "secret" or change.verb not in ("create", "update") or operation is None:
             return change
         (stack,) = parse_qs(urlsplit(operation.path).query)["namespace"]
-        if call.identity.reach(Need(Access.OPERATE, f"secrets:{change.verb}")).holds(stack):
+        if call.identity.reach(RequiredPermission(Access.OPERATE, f"secrets:{change.verb}")).holds(stack):
             return change
         value = _map_values(load(stack)).get(change.name)
         if value is None or (operation.body["value"], operation.body["encoding"]) != (value, "text"):
             return change
-        write = RecordWrite(operation.method, operation.path, operation.body, permission=SEE_ENV.permission)
+        write = RecordWrite(operation.method, operation.path, operation.body, permission=VIEW_ENV.permission)
         return replace(change, operation=write)
 
     return list(map(permit, planned))

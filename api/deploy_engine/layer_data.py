@@ -12,11 +12,17 @@ import trio
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.stages import Plan
 from api.dispatch.call import Call
 from api.specs.side_by_side import run_for_each
-from api.views.stack_layers import StackLayerData, advise, describe_layer_data, find_new_path, name_data
+from api.views.stack_layers import (
+    StackLayerData,
+    advise_persisting_data,
+    describe_data_paths,
+    describe_layer_data,
+    find_new_path,
+)
 from consensus.apply.naming import as_written
 from consensus.apply.rollout import keeps_replicas
 from consensus.model.app import App
@@ -25,7 +31,7 @@ from consensus.model.data_paths import is_within
 from consensus.model.namespace import short
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import Task
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.data_transfers import (
     explain_no_copy,
     explain_no_filling,
@@ -88,7 +94,7 @@ def _is_generated(source: StoredSource | None) -> bool:
     return source is not None and source.method == "dockerfile"
 
 
-def _list_replaced(plan: Plan, changes: Sequence[Planned]) -> Iterator[tuple[App, AppSpec | None]]:
+def _list_replaced(plan: Plan, changes: Sequence[PlannedChange]) -> Iterator[tuple[App, AppSpec | None]]:
     """Yield each app whose containers are replaced, with its new spec, or with None if it is stopped or deleted."""
     state = plan.state
     for each in changes:
@@ -142,8 +148,10 @@ def _warn_of_app(
         else:
             lost.append(each)
     if lost:
-        loss = f"{name} has {name_data(lost)} outside a volume; this deploy deletes this data with the container"
-        yield loss if spec is None else f"{loss}. {advise(state, app, [*result.found.values()])}"
+        loss = (
+            f"{name} has {describe_data_paths(lost)} outside a volume; this deploy deletes this data with the container"
+        )
+        yield loss if spec is None else f"{loss}. {advise_persisting_data(state, app, [*result.found.values()])}"
     elif result.problem:
         yield f"{name} was not checked for data outside its volumes: {result.problem}"
 
@@ -157,7 +165,7 @@ async def _check(call: Call, state: State, apps: Sequence[App], *, is_deploy: bo
     """Query the nodes for each app's data outside volumes, and return the results by app key."""
     results, wait_s = {app.name: _Result() for app in apps}, _DEPLOY_WAIT_S if is_deploy else _STATUS_WAIT_S
     tasks = [task for app in apps for task in list_replicas_with_containers(state, app)[:_MAX_REPLICAS]]
-    tasks = [task for task in tasks if _has_layer(state, task) and not is_away(state, task.node_id or "")]
+    tasks = [task for task in tasks if _has_layer(state, task) and not is_lost_or_removed(state, task.node_id or "")]
 
     async def ask(task: Task) -> None:
         result, mounted = results[task.app], list_mounted_paths(state.specs[task.app, task.revision])

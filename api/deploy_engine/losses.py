@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from api.deploy_engine.stages import Plan
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.namespace import short
 from consensus.model.stack_rendering import Rendering
 from consensus.model.workload import WorkloadSpec
@@ -26,9 +26,9 @@ def warn_of_unmounted_volumes(
 ) -> Iterator[str]:
     """Yield a warning for each volume that a settings change or rollback unmounts, saying what replaces it."""
     for name in sorted(old.keys() & new.keys()):
-        after = {normal(each.mount_path): short(each.name) for each in new[name].volumes}
+        after = {normalize_path(each.mount_path): short(each.name) for each in new[name].volumes}
         for mount in old[name].volumes:
-            path, volume = normal(mount.mount_path), short(mount.name)
+            path, volume = normalize_path(mount.mount_path), short(mount.name)
             if mount.read_only or after.get(path) == volume:
                 continue
             anonymous = _find_anonymous_volume(state, stack, name, path)

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 from consensus.model.app_spec import AppSpec
 
 
-class Entrances(Struct, frozen=True):
+class Endpoints(Struct, frozen=True):
     """A set of routes (by key) and published node ports (with their protocols). Supports set operators."""
 
     routes: frozenset[tuple[str, str, bool]]
     ports: frozenset[tuple[int, str]]
 
     @classmethod
-    def of(cls, *specs: AppSpec | None) -> Entrances:
+    def of(cls, *specs: AppSpec | None) -> Endpoints:
         given = [spec for spec in specs if spec is not None]
         return cls(
             frozenset(key for spec in given for key in spec.route_keys),
@@ -27,14 +27,14 @@ class Entrances(Struct, frozen=True):
     def __bool__(self) -> bool:
         return bool(self.routes or self.ports)
 
-    def __or__(self, other: Entrances) -> Entrances:
-        return Entrances(self.routes | other.routes, self.ports | other.ports)
+    def __or__(self, other: Endpoints) -> Endpoints:
+        return Endpoints(self.routes | other.routes, self.ports | other.ports)
 
-    def __and__(self, other: Entrances) -> Entrances:
-        return Entrances(self.routes & other.routes, self.ports & other.ports)
+    def __and__(self, other: Endpoints) -> Endpoints:
+        return Endpoints(self.routes & other.routes, self.ports & other.ports)
 
-    def __sub__(self, other: Entrances) -> Entrances:
-        return Entrances(self.routes - other.routes, self.ports - other.ports)
+    def __sub__(self, other: Endpoints) -> Endpoints:
+        return Endpoints(self.routes - other.routes, self.ports - other.ports)
 
     def remove_from(self, spec: AppSpec) -> AppSpec:
         """Return `spec` without these routes and published ports.
@@ -45,13 +45,13 @@ class Entrances(Struct, frozen=True):
         return replace(spec, routes=[route for route in spec.routes if route.key not in self.routes], ports=ports)
 
 
-def list_moving(present: Mapping[str, AppSpec], wanted: Mapping[str, AppSpec]) -> dict[str, Entrances]:
+def list_moving(present: Mapping[str, AppSpec], wanted: Mapping[str, AppSpec]) -> dict[str, Endpoints]:
     """Return, for each app, the routes and ports that it has now and that move to another app.
 
     Both arguments are keyed by unqualified app name.
     """
-    given_up = {name: Entrances.of(spec) - Entrances.of(wanted.get(name)) for name, spec in present.items()}
+    given_up = {name: Endpoints.of(spec) - Endpoints.of(wanted.get(name)) for name, spec in present.items()}
     if not any(given_up.values()):
         return {}
-    taken = Entrances.of(*wanted.values())
+    taken = Endpoints.of(*wanted.values())
     return {name: moving for name, each in given_up.items() if (moving := each & taken)}

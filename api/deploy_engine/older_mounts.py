@@ -7,7 +7,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from consensus.log.features import PROJECT_MOUNTS
 from consensus.model.side_container import SideContainer
 from consensus.model.workload import WorkloadSpec
@@ -19,10 +19,10 @@ _DIFFERENCE = (
 )
 
 
-def downgrade_mounts(wanted: Wanted) -> Wanted:
+def downgrade_mounts(wanted: DesiredObjects) -> DesiredObjects:
     """Return `wanted` without the mount options of feature level `PROJECT_MOUNTS`, noting each affected app or job."""
-    apps = {name: _downgrade(spec).with_sides(_downgrade) for name, spec in wanted.apps.items()}
-    jobs = {name: _downgrade(spec).with_sides(_downgrade) for name, spec in wanted.jobs.items()}
+    apps = {name: _downgrade(spec).map_side_containers(_downgrade) for name, spec in wanted.apps.items()}
+    jobs = {name: _downgrade(spec).map_side_containers(_downgrade) for name, spec in wanted.jobs.items()}
     notes = [
         *(Note(name, _DIFFERENCE) for name, spec in apps.items() if spec != wanted.apps[name]),
         *(Note(name, _DIFFERENCE) for name, spec in jobs.items() if spec != wanted.jobs[name]),

@@ -5,13 +5,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Iterable, Iterator
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.notes import Note
 from consensus.model.app_spec import RELEASE_LABEL, STACK_LABEL
 from consensus.model.cluster_image import tagged
 from consensus.model.image import known_digest, repository
 from consensus.model.job import JobSpec
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.side_container import SideContainer
 from consensus.model.workload import WorkloadSpec
 from consensus.store import lookups
@@ -20,8 +20,8 @@ from consensus.store.state import State
 _Container = WorkloadSpec | SideContainer
 
 
-def note_outdated_jobs(
-    state: State, namespace: str, planned: Iterable[Planned], may_read: Callable[[str], bool]
+def warn_of_outdated_jobs(
+    state: State, namespace: str, planned: Iterable[PlannedChange], may_read: Callable[[str], bool]
 ) -> Iterator[Note]:
     """Yield a note for each job outside any stack or Helm release that `planned` leaves on an old image.
 
@@ -51,7 +51,7 @@ def note_outdated_jobs(
                     break
 
 
-def _list_replacements(planned: Iterable[Planned]) -> Iterator[tuple[_Container, _Container]]:
+def _list_replacements(planned: Iterable[PlannedChange]) -> Iterator[tuple[_Container, _Container]]:
     for each in planned:
         if isinstance(each.before, WorkloadSpec) and isinstance(each.after, WorkloadSpec):
             sides = {side.name: side for side in each.after.side_containers}
@@ -69,7 +69,7 @@ def _runs(used: _Container, other: _Container) -> bool:
 def _advise(job: JobSpec, used: _Container, new: _Container) -> str:
     # A dry run names an image that is not built yet with a placeholder for its digest.
     image = new.image.removesuffix(f"@sha256:{'0' * 64}")
-    update = f"hivemind job update {in_command(job.name, job.namespace)}"
+    update = f"hivemind job update {format_for_command(job.name, job.namespace)}"
     way = f"`{update} --image {shlex.quote(image)}`" if used is job else f"`{update} --file FILE` with {image}"
     text = f"still uses the replaced image {used.image}; after the deploy, {way} updates it"
     if job.schedule is None:

@@ -25,13 +25,13 @@ from api.resources.names import get_read_need
 from consensus.commands import AnyCommand, CreateSecret, UpdateSecret
 from consensus.log.features import ONE_VARIABLE_STORE, STACK_SETTINGS
 from consensus.model.app_spec import STACK_LABEL
-from consensus.model.ownership import find_least
+from consensus.model.ownership import lowest_permission_level
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.secret import Secret
 from consensus.model.stack_settings import SETTINGS_SECRET, GitVariables, StackSettings
-from consensus.queries.authors import find_author_rights
+from consensus.queries.authors import find_author_permissions
 from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.rights.access import SEE_ENV
+from consensus.rights.access import VIEW_ENV
 
 
 def keep_variables(call: Call, stack: str, config: PipelineStack) -> PipelineStack:
@@ -48,7 +48,7 @@ def keep_variables(call: Call, stack: str, config: PipelineStack) -> PipelineSta
         secret_variables=shown.secret_variables | config.secret_variables,
         variables_secret=config.variables_secret or shown.variables_secret,
     )
-    if shown == config or not (call.identity.reach(SEE_ENV).holds(stack) or has_one_store(call)):
+    if shown == config or not (call.identity.reach(VIEW_ENV).holds(stack) or has_one_store(call)):
         return config
     if shown.secrets != config.secrets:
         # Require the permission, because whoever chooses the repository could read the secrets through it.
@@ -97,9 +97,13 @@ def _make_command(
     value = call.deps.secret_values.seal(data, stack, SETTINGS_SECRET, version)
     # Keep the lower of the authors' permissions, because this request does not approve what others have written.
     if (pipeline := find_stack_pipeline(call.state, stack)) is not None and not has_own_input(before):
-        rights = find_least(rights, pipeline.author_rights)
+        rights = lowest_permission_level(rights, pipeline.author_rights)
     if row is not None:
-        rights = find_least(rights, find_author_rights(call.state, row)) if has_own_input(before) else rights
+        rights = (
+            lowest_permission_level(rights, find_author_permissions(call.state, row))
+            if has_own_input(before)
+            else rights
+        )
         return UpdateSecret(name=row.name, by=by, version=version, value=value, author_rights=rights)
     new = Secret(
         name=SETTINGS_SECRET,
@@ -127,5 +131,5 @@ def plan_forgetting_secrets(call: Call, stack: str) -> dict[str, Operation]:
     data = store.encode_change(apply_git_variables(settings, view, GitVariables(variables=view.variables)))
     if store.row is None or data is None:
         return {}
-    rights = find_author_rights(call.state, store.row)
+    rights = find_author_permissions(call.state, store.row)
     return {"settings": replace(plan_version(store, stack, data), author_rights=rights, permission="apps:delete")}

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import AUTO, OFF, WILDCARD, HttpRoute
 from consensus.model.preview import make_label
@@ -25,7 +25,7 @@ _HTTP_PORTS = (80, 8080, 8000, 3000, 5000)
 """The preferred container ports for the preview's domain, if the files declare no domain."""
 
 
-def adapt_to_preview(state: State, namespace: str, wanted: Wanted) -> Wanted:
+def adapt_to_preview(state: State, namespace: str, wanted: DesiredObjects) -> DesiredObjects:
     """Return `wanted` adapted for the preview in `namespace`, or unchanged if the namespace is not a preview's."""
     preview = state.previews.get(namespace)
     if preview is None or not preview.has_namespace:
@@ -70,12 +70,16 @@ def _map_domains(apps: Mapping[str, AppSpec], main: str | None, name: str, base:
 
 def _adapt_app(spec: AppSpec, domains: Mapping[str, str]) -> AppSpec:
     ports = (replace(port, host_port=None, host_address=None, mode="ingress") for port in spec.ports)
-    routes = [_adapt_route(route, domains) for route in spec.routes if route.domain in domains and not _upgrades(route)]
+    routes = [
+        _adapt_route(route, domains)
+        for route in spec.routes
+        if route.domain in domains and not _is_https_redirect(route)
+    ]
     # Without a priority, a preview never preempts another app's replica.
     return replace(spec, ports=list(dict.fromkeys(ports)), routes=routes, priority_class=None)
 
 
-def _upgrades(route: HttpRoute) -> bool:
+def _is_https_redirect(route: HttpRoute) -> bool:
     """Return whether the route only redirects HTTP to HTTPS, which all of a preview's routes do anyway."""
     redirect = route.redirection
     return route.tls == OFF and redirect is not None and urlsplit(redirect.to).hostname == route.domain
@@ -89,7 +93,7 @@ def _adapt_route(route: HttpRoute, domains: Mapping[str, str]) -> HttpRoute:
     return replace(route, domain=domains[route.domain], tls=AUTO)
 
 
-def _choose_entry(wanted: Wanted, main: str | None) -> tuple[str, int] | None:
+def _choose_entry(wanted: DesiredObjects, main: str | None) -> tuple[str, int] | None:
     """Choose the app and container port that serve the preview's domain.
 
     Only published ports qualify, unless `main` names the app to use.
@@ -117,7 +121,7 @@ def make_local(volume: Volume) -> Volume:
     )
 
 
-def _list_omissions(wanted: Wanted) -> Iterator[Note]:
+def _list_omissions(wanted: DesiredObjects) -> Iterator[Note]:
     for name, spec in wanted.apps.items():
         if spec.published_ports or name in wanted.unnumbered_ports:
             yield Note(name, "previews publish no ports")

@@ -16,8 +16,8 @@ from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.stack_property import list_copied, list_property
-from consensus.rights.access import Access, Need
+from consensus.queries.stack_property import list_copied, list_owned_objects
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.tables import list_keys
 
 _DATA = {
@@ -27,7 +27,7 @@ _DATA = {
 _MAX_NAMED = 5
 
 
-class Removal:
+class StackRemovalPlan:
     """The plan for deleting a stack.
 
     `operations` are the API operations that delete it, by title. `warnings` name the objects that are kept despite the
@@ -41,10 +41,10 @@ class Removal:
         self._call, self._state, self._stack = call, call.state, stack
         self.operations: dict[str, Operation] = {}
         self.warnings: list[str] = []
-        self._apps, self._jobs = (list_property(self._state, table, stack) for table in ("apps", "jobs"))
+        self._apps, self._jobs = (list_owned_objects(self._state, table, stack) for table in ("apps", "jobs"))
         self._specs: list[WorkloadSpec] = [self._state.apps[key].spec for key in self._apps]
         self._specs += (self._state.jobs[key].spec for key in self._jobs)
-        self._volumes = list_property(self._state, "volumes", stack) if volumes else []
+        self._volumes = list_owned_objects(self._state, "volumes", stack) if volumes else []
         refuse_other_users(self._state, self._volumes, {*self._apps, *self._jobs})
         self._delete("/apps", self._apps)
         self._delete("/jobs", self._jobs)
@@ -69,7 +69,7 @@ class Removal:
             self.warnings.append(f"kept {noun}{'s' * (len(keys) > 1)} {_join(map(short, keys))}: {reason}")
 
     def _may(self, permission: str) -> bool:
-        return self._call.identity.reach(Need(Access.OPERATE, permission)).holds(self._stack)
+        return self._call.identity.reach(RequiredPermission(Access.OPERATE, permission)).holds(self._stack)
 
     def _preview(self) -> Draft:
         """Return a preview of the state after the stack's workloads are deleted.
@@ -109,7 +109,7 @@ class Removal:
         needed_by = next(self._list_remaining_data(), "")
         for table, (noun, path, permission) in _DATA.items():
             # The secret with the stack's files is deleted in any case.
-            own = [key for key in list_property(self._state, table, self._stack) if short(key) != STACK_LABEL]
+            own = [key for key in list_owned_objects(self._state, table, self._stack) if short(key) != STACK_LABEL]
             mounted = {mount.name for spec in self._specs for mount in data_uses.list_data_mounts(spec, table)}
             self._warn(noun, sorted(mounted.difference(own)), "external, or not known to be created by a deploy")
             if needed_by:
@@ -129,7 +129,7 @@ class Removal:
         Stack backups do not count, because they contain the secrets themselves.
         """
         state, deleted = self._state, set(self._volumes)
-        own = {*list_property(state, "volumes", self._stack), *self._list_external_volumes()}
+        own = {*list_owned_objects(state, "volumes", self._stack), *self._list_external_volumes()}
         for key in list_keys(state, "volumes", self._stack):
             volume = state.volumes[key]
             if volume.snapshot:
@@ -144,7 +144,7 @@ class Removal:
     def _list_users(self, table: str, key: str) -> list[str]:
         after = self._after.state
         users = [short(each) for each in data_uses.list_users(after, table, key)]
-        users += data_uses.list_further_users(after, key) if table == "secrets" else ()
+        users += data_uses.list_other_users(after, key) if table == "secrets" else ()
         users += (reader for reader, _ in data_uses.list_cluster_readers(after, table, self._stack, short(key)))
         return list(dict.fromkeys(users))
 

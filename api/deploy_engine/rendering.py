@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.added_databases import keep_database_images, list_absent_databases, provide_databases
-from api.deploy_engine.ciphertext import note_ciphertext
+from api.deploy_engine.ciphertext import find_ciphertext
 from api.deploy_engine.clones import adapt_to_clone
 from api.deploy_engine.free_ports import assign_free_ports
 from api.deploy_engine.notes import Note
@@ -27,19 +27,19 @@ from api.deploy_engine.substitutions import (
     list_used_references,
     move_configs,
     name_references,
-    note_shown,
     replace_values,
+    warn_of_exposed_secrets,
 )
 from api.deploy_engine.unresolved import find_unresolved
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied
 from api.resources.names import get_read_need
 from api.specs import image_pins
-from api.specs.stored_inputs import rely_on
+from api.specs.stored_inputs import limit_to_author_permissions
 from consensus.log.features import SECRET_REFERENCES, STACK_SETTINGS, STORED_SOURCES
 from consensus.model.app_spec import AppSpec
-from consensus.model.image_pin import map_tags
+from consensus.model.image_pin import digests_by_image
 from consensus.model.job import JobSpec
 from consensus.model.secret_references import PREFIX, VARIABLES_SECRET
 from consensus.model.stack_rendering import Rendering, StoredSource, Unapplied
@@ -47,11 +47,15 @@ from consensus.model.stack_settings import StackSettings
 from consensus.queries.data_uses import list_data_mounts
 from consensus.queries.stack_deploys import find_row
 from consensus.queries.unresolved_references import describe
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 
 W = TypeVar("W", AppSpec, JobSpec)
-_SEARCH = (Need(Access.OPERATE, "secrets:create"), Need(Access.OPERATE, "secrets:update"), get_read_need("secrets"))
+_SEARCH = (
+    RequiredPermission(Access.OPERATE, "secrets:create"),
+    RequiredPermission(Access.OPERATE, "secrets:update"),
+    get_read_need("secrets"),
+)
 
 
 class Provenance(Struct, frozen=True, kw_only=True):
@@ -82,13 +86,13 @@ def may_search(call: Call, namespace: str) -> bool:
 async def render_files(
     call: Call,
     namespace: str,
-    wanted: Wanted,
+    wanted: DesiredObjects,
     secret_variables: Variables,
     provenance: Provenance,
     *,
     labels: Mapping[str, str] | None,
     prune: bool,
-) -> Wanted:
+) -> DesiredObjects:
     """Render the objects from a request's files together with the stack's settings. Raises `ApiError`.
 
     `labels` is as in `Source`. For a whole stack, the result includes a `rendering` to store.
@@ -99,7 +103,7 @@ async def render_files(
     settings = keep_database_images(state, namespace, stored)
     if wanted.unnumbered_ports and not _is_preview(state, namespace):
         wanted = await trio.to_thread.run_sync(assign_free_ports, state, namespace, wanted)
-    if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(note_ciphertext, wanted)]:
+    if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(find_ciphertext, wanted)]:
         raise InvalidRequest("; ".join(map(str, refusals)))
     wanted, values, found = await _hide_values(call, namespace, wanted, secret_variables, provenance, settings)
 
@@ -141,8 +145,13 @@ def _is_preview(state: State, namespace: str) -> bool:
 
 
 async def _hide_values(
-    call: Call, namespace: str, wanted: Wanted, variables: Variables, provenance: Provenance, settings: StackSettings
-) -> tuple[Wanted, dict[str, str], dict[str, str]]:
+    call: Call,
+    namespace: str,
+    wanted: DesiredObjects,
+    variables: Variables,
+    provenance: Provenance,
+    settings: StackSettings,
+) -> tuple[DesiredObjects, dict[str, str], dict[str, str]]:
     """Replace secret values that arrived as plain text with references.
 
     Return the new objects, all secret values, and the values that were found in plain text.
@@ -150,14 +159,14 @@ async def _hide_values(
     if not (values := name_references(variables)):
         return wanted, {}, {}
     if references := await trio.to_thread.run_sync(lambda: list(find_unresolved(wanted))):
-        rely_on(call, find_secret(call.state, namespace, VARIABLES_SECRET), namespace)
+        limit_to_author_permissions(call, find_secret(call.state, namespace, VARIABLES_SECRET), namespace)
     if call.state.feature_level < SECRET_REFERENCES:
         why = "until all nodes are upgraded"
         if references:
             raise Conflict(
                 f"{describe(references)}: the files refer to secret variables, which cannot be filled in {why}"
             )
-        return _note_plain_text(wanted, why), {}, {}
+        return _record_plain_text(wanted, why), {}, {}
     referenced = {value for _, value in provenance.referenced}
     plain = {name: value for name, value in values.items() if value not in referenced}
     if not may_search(call, namespace):
@@ -171,23 +180,25 @@ async def _hide_values(
                 f"the files refer to the secret variables {names}, which cannot be filled in without the"
                 f" permission {lacked}"
             )
-        wanted = _note_plain_text(wanted, f"without the permission {lacked}") if plain else wanted
+        wanted = _record_plain_text(wanted, f"without the permission {lacked}") if plain else wanted
         return await trio.to_thread.run_sync(move_configs, wanted, ()), values, {}
 
-    def hide() -> tuple[Wanted, dict[str, str]]:
+    def hide() -> tuple[DesiredObjects, dict[str, str]]:
         hidden, found = replace_values(wanted, plain)
-        notes = (note for spec in hidden.workloads for note in note_shown(spec, values))
+        notes = (note for spec in hidden.workloads for note in warn_of_exposed_secrets(spec, values))
         return move_configs(replace(hidden, notes=(*hidden.notes, *notes)), values.values()), found
 
     wanted, found = await trio.to_thread.run_sync(hide)
     return wanted, values, found
 
 
-def _note_plain_text(wanted: Wanted, why: str) -> Wanted:
+def _record_plain_text(wanted: DesiredObjects, why: str) -> DesiredObjects:
     return replace(wanted, notes=(*wanted.notes, Note("secret variables", f"are stored as plain text {why}")))
 
 
-def _select_carried(state: State, stack: str, source: StoredSource, wanted: Wanted, *, prune: bool) -> Wanted:
+def _select_carried(
+    state: State, stack: str, source: StoredSource, wanted: DesiredObjects, *, prune: bool
+) -> DesiredObjects:
     """Return the services of the previous source that a partial deploy leaves running."""
     spared, deployed = {name for _, name in wanted.spared}, wanted.specs
 
@@ -197,10 +208,10 @@ def _select_carried(state: State, stack: str, source: StoredSource, wanted: Want
 
     apps, jobs = select("apps", source.apps), select("jobs", source.jobs)
     unsized = frozenset(apps.keys() & source.unsized)
-    return Wanted(apps=apps, jobs=jobs, volumes={}, secrets={}, configs={}, unsized=unsized, notes=())
+    return DesiredObjects(apps=apps, jobs=jobs, volumes={}, secrets={}, configs={}, unsized=unsized, notes=())
 
 
-def _omit(rendered: Rendered, names: Collection[str]) -> Wanted:
+def _omit(rendered: Rendered, names: Collection[str]) -> DesiredObjects:
     """Return the rendered objects without the named services, or the generated secrets that only they use."""
     if not names:
         return rendered.objects
@@ -210,11 +221,11 @@ def _omit(rendered: Rendered, names: Collection[str]) -> Wanted:
     return replace(objects, secrets=secrets, unsized=objects.unsized.difference(names))
 
 
-async def complete_render(call: Call, namespace: str, wanted: Wanted) -> Wanted:
+async def complete_render(call: Call, namespace: str, wanted: DesiredObjects) -> DesiredObjects:
     """Apply preview and clone isolation to the rendered objects, and complete add-on databases. Raises `ApiError`."""
     state = call.state
 
-    def complete() -> Wanted:
+    def complete() -> DesiredObjects:
         isolated = adapt_to_clone(state, namespace, adapt_to_preview(state, namespace, wanted))
         if isolated.refusals:
             raise InvalidRequest("; ".join(map(str, isolated.refusals)))
@@ -224,7 +235,7 @@ async def complete_render(call: Call, namespace: str, wanted: Wanted) -> Wanted:
     return await trio.to_thread.run_sync(complete)
 
 
-def choose_hidden(state: State, settings: StackSettings, objects: Wanted) -> StackSettings:
+def choose_hidden(state: State, settings: StackSettings, objects: DesiredObjects) -> StackSettings:
     """Return the `settings` to store with a deploy of the rendered `objects`.
 
     To remove a setting, nodes of version 0.7.0 need the record of the file values that it overrides (`hidden`). After
@@ -239,7 +250,9 @@ def choose_hidden(state: State, settings: StackSettings, objects: Wanted) -> Sta
     )
 
 
-def describe_render(source: StoredSource, rendered: Rendered, objects: Wanted, previous: Rendering) -> Rendering:
+def describe_render(
+    source: StoredSource, rendered: Rendered, objects: DesiredObjects, previous: Rendering
+) -> Rendering:
     """Build the `Rendering` to store for a deploy of `objects`. Other services keep their entries from `previous`."""
     others = rendered.objects.specs.keys() - objects.specs.keys()
     earlier = (each for each in previous.unapplied if each.kind in ("update", "setting"))
@@ -257,7 +270,7 @@ def describe_render(source: StoredSource, rendered: Rendered, objects: Wanted, p
     )
 
 
-def record_digests(wanted: Wanted) -> Wanted:
+def record_digests(wanted: DesiredObjects) -> DesiredObjects:
     """Return `wanted` with its services' resolved image digests also recorded in its `rendering`."""
     if (rendering := wanted.rendering) is None:
         return wanted
@@ -265,7 +278,7 @@ def record_digests(wanted: Wanted) -> Wanted:
 
     def pin(specs: Mapping[str, W]) -> dict[str, W]:
         return {
-            name: image_pins.Pins(map_tags(deployed[name]), []).pin_spec(spec) if name in deployed else spec
+            name: image_pins.Pins(digests_by_image(deployed[name]), []).pin_spec(spec) if name in deployed else spec
             for name, spec in specs.items()
         }
 

@@ -8,14 +8,14 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned, as_request, name_old_versions, plan_changes, plan_deletions
+from api.deploy_engine.changes import PlannedChange, as_request, pins_to_request, plan_changes, plan_deletions
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.stages import Plan
-from api.deploy_engine.wanted import ComposeContent, Wanted
+from api.deploy_engine.wanted import ComposeContent, DesiredObjects
 from consensus.apply.manual_changes import list_changed_fields
 from consensus.apply.naming import as_written
 from consensus.apply.stack_objects import list_rows
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.mounts import DataMount
@@ -37,14 +37,14 @@ T = TypeVar("T")
 def plan_objects(
     state: State, stack: str, objects: ReplacedObjects, *, dismisses: bool = False, **options: Any
 ) -> Plan:
-    """Plan the changes that restore `objects`, in which None means deleted. `options` are fields of `Wanted`.
+    """Plan the changes that restore `objects`, in which None means deleted. `options` are fields of `DesiredObjects`.
 
     Raises:
         Conflict: a volume would get a second writer.
     """
     tables = objects.apps, objects.jobs, objects.policies
-    wanted = _want(*({name: row for name, row in rows.items() if row is not None} for rows in tables))
-    unwanted = _want(*({name: None for name in rows if rows[name] is None} for rows in tables))
+    wanted = _make_desired(*({name: row for name, row in rows.items() if row is not None} for rows in tables))
+    unwanted = _make_desired(*({name: None for name in rows if rows[name] is None} for rows in tables))
     autoscaled = {name for name, spec in wanted.apps.items() if spec.autoscale is not None}
     wanted = replace(
         wanted,
@@ -52,7 +52,7 @@ def plan_objects(
         **options | {"unsized": frozenset({*autoscaled, *options.get("unsized", ())})},
     )
 
-    def replan(wanted: Wanted) -> list[Planned]:
+    def replan(wanted: DesiredObjects) -> list[PlannedChange]:
         deletions = (
             each for each in plan_deletions(state, stack, unwanted) if (each.kind, each.name) not in wanted.spared
         )
@@ -122,7 +122,7 @@ def plan_rollback(
         if not all(spec.schedule for spec in (earlier, job and job.spec) if spec is not None):
             warnings.append(f"job {name} is not run again: what it has done, such as a migration, is not rolled back")
             del jobs[name]
-    apps = {name: spec and name_old_versions(state, spec) for name, spec in apps.items()}
+    apps = {name: spec and pins_to_request(state, spec) for name, spec in apps.items()}
     objects = replace(replaced, apps=apps, jobs=jobs)
     plan = plan_objects(state, stack, objects, pins=True, unsized=unsized, completed=completed, secrets=secrets)
     return plan, [*warnings, *plan.warnings]
@@ -175,7 +175,7 @@ def keep_rotations(
     earlier = _collect_versions(previous)
     if previous and previous[-1].status is StackDeployStatus.SUPERSEDED:
         replaced = _complete_rotations(replaced, earlier)
-    running = (as_request(state, find_coming_spec(state, app)) for app in list_rows(state, "apps", stack))
+    running = (as_request(state, find_target_spec(state, app)) for app in list_rows(state, "apps", stack))
     followed = {(table, mount.name) for table, mount in _list_mounts(running) if mount.version is None}
     unchanged = _collect_versions([undone])
 
@@ -232,7 +232,7 @@ def omit_objects(objects: ReplacedObjects, names: Collection[str]) -> ReplacedOb
     return replace(objects, apps=omit(objects.apps), jobs=omit(objects.jobs), completed=completed)
 
 
-def _want(apps: Mapping[str, Any], jobs: Mapping[str, Any], policies: Mapping[str, Any]) -> Wanted:
-    return Wanted(
+def _make_desired(apps: Mapping[str, Any], jobs: Mapping[str, Any], policies: Mapping[str, Any]) -> DesiredObjects:
+    return DesiredObjects(
         apps=apps, jobs=jobs, policies=policies, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=()
     )

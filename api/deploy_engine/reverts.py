@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.route_guards import find_serving, list_missing_guards, name_route
 from consensus.apply.manual_changes import has_fixed_replicas, normalize
 from consensus.apply.naming import as_written
@@ -18,7 +18,9 @@ from consensus.queries.stack_deploys import find_row
 from consensus.store.state import State
 
 
-def warn_of_lost_routes(state: State, stack: str, planned: Sequence[Planned], noun: str = "deploy") -> Iterator[str]:
+def warn_of_lost_routes(
+    state: State, stack: str, planned: Sequence[PlannedChange], noun: str = "deploy"
+) -> Iterator[str]:
     changes = {each.name: each.after or each.spec for each in planned if each.kind == "app" and each.operation}
     deleted = {each.name for each in planned if (each.kind, each.verb) == ("app", "delete") and not changes[each.name]}
     changed = filter(None, (find_row(state, "apps", stack, name) for name in changes))
@@ -38,7 +40,7 @@ def warn_of_lost_routes(state: State, stack: str, planned: Sequence[Planned], no
             yield f"this {noun} removes guards from {name_route(route)}: {', '.join(missing)}"
 
 
-def warn_of_manual_changes(state: State, previous: Rendering, planned: Sequence[Planned]) -> list[str]:
+def warn_of_manual_changes(state: State, previous: Rendering, planned: Sequence[PlannedChange]) -> list[str]:
     """Return a warning for each service whose manual changes a deploy of files reverts."""
     applied, warnings = previous.apps | previous.jobs, []
     for each in (each for each in planned if each.kind in ("app", "job") and each.name in applied):

@@ -31,7 +31,7 @@ def choose_settings(
         extensions = {name for name in added if today.services[name].extends and earlier.get_service(name).extends}
         kept, gone = added - extensions, set(earlier.added_services - added)
     apps = source.apps.keys() | kept | (earlier.added_services - gone)
-    today = _return_redirects(earlier, _return_domains(earlier, today, apps), source)
+    today = _restore_redirects(earlier, _restore_domains(earlier, today, apps), source)
     services = {
         name: today.services[name] if name in kept else _keep_in_service(earlier.get_service(name), today, name)
         for name in sorted({*earlier.services, *today.services} - gone - (added - kept - earlier.added_services))
@@ -62,7 +62,7 @@ def list_volume_mounts(settings: ServiceSettings) -> list[FieldValue]:
     return [each for each in settings.patch if each.path[0] == "volumes" and each.value is not None]
 
 
-def _return_redirects(earlier: StackSettings, today: StackSettings, source: StoredSource) -> StackSettings:
+def _restore_redirects(earlier: StackSettings, today: StackSettings, source: StoredSource) -> StackSettings:
     """Return the current settings, with each route that already existed redirecting or serving as it did before.
 
     A wrong redirect takes a site down, and undoing it removes no domain. A route with access guards is left unchanged.
@@ -81,7 +81,7 @@ def _return_redirects(earlier: StackSettings, today: StackSettings, source: Stor
     return replace(today, services=services)
 
 
-def _return_domains(earlier: StackSettings, today: StackSettings, apps: set[str]) -> StackSettings:
+def _restore_domains(earlier: StackSettings, today: StackSettings, apps: set[str]) -> StackSettings:
     """Return the current settings, with the domains of services outside `apps` moved back to their earlier owners.
 
     Otherwise a rollback across a service rename would take the site down. The routes keep their current access guards.

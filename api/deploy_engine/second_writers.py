@@ -12,10 +12,10 @@ from functools import cache, partial
 
 from msgspec import Struct
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.wanted import HOOK, PROJECT_LABEL, MountPaths
 from api.http.errors import Conflict
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.image import repository
 from consensus.model.job import JobSpec
@@ -27,12 +27,12 @@ from consensus.queries.stack_deploys import find_row
 from consensus.queries.volume_sharing import accepts_writer, map_written, recall_sharing
 from consensus.store.state import State
 
-_SETTINGS = "/etc/"
+_IGNORED_HOST_PREFIX = "/etc/"
 """Host paths under this prefix are ignored: files such as /etc/localtime often lack `:ro`, but hold no data."""
 _MAX_WARNINGS = 5
 
 
-class _Pair(Struct, frozen=True):
+class _WriterPair(Struct, frozen=True):
     """Two workloads that would both write to `volume`: `planned` is in the plan, and `staying` is not."""
 
     volume: str
@@ -45,7 +45,7 @@ class _Pair(Struct, frozen=True):
 
 
 def check_writers(
-    state: State, namespace: str, changes: Sequence[Planned], project: MountPaths | None = None
+    state: State, namespace: str, changes: Sequence[PlannedChange], project: MountPaths | None = None
 ) -> list[str]:
     """Return warnings about undeclared second writers that `changes` may leave. `project` is `Wanted.project`.
 
@@ -56,17 +56,21 @@ def check_writers(
     resulting = {
         each.name: spec
         for each in workloads
-        if each.verb != "delete" and (spec := _find_result(state, namespace, each)) is not None and _is_lasting(spec)
+        if each.verb != "delete" and (spec := _find_result(state, namespace, each)) is not None and _is_long_lived(spec)
     }
     find_present = cache(partial(_find_present, state, namespace))
     deleted = [find_present(each.name) for each in workloads if each.verb == "delete"]
     warnings = list(_warn_of_mixed_projects(resulting))
     for pair in _list_pairs(state, namespace, resulting, {each.name for each in workloads}):
         formers = (
-            _Pair(pair.volume, pair.planned, spec) for spec in deleted if spec and pair.volume in map_written(spec)
+            _WriterPair(pair.volume, pair.planned, spec)
+            for spec in deleted
+            if spec and pair.volume in map_written(spec)
         )
         present = find_present(short(pair.planned.name))
-        warnings += _judge(state, namespace, pair, project, present, is_successor=any(map(_is_same_program, formers)))
+        warnings += _evaluate_pair(
+            state, namespace, pair, project, present, is_successor=any(map(_is_same_program, formers))
+        )
     return warnings[:_MAX_WARNINGS]
 
 
@@ -83,10 +87,10 @@ def warn_of_second_writer(state: State, spec: AppSpec) -> list[str]:
     ][:_MAX_WARNINGS]
 
 
-def _judge(
+def _evaluate_pair(
     state: State,
     namespace: str,
-    pair: _Pair,
+    pair: _WriterPair,
     project: MountPaths | None,
     present: WorkloadSpec | None,
     *,
@@ -143,10 +147,10 @@ def _warn_of_mixed_projects(resulting: Mapping[str, WorkloadSpec]) -> Iterator[s
 
 def _list_pairs(
     state: State, namespace: str, resulting: Mapping[str, WorkloadSpec], touched: set[str]
-) -> Iterator[_Pair]:
+) -> Iterator[_WriterPair]:
     staying: dict[str, list[WorkloadSpec]] = {}
     # Each call builds a new spec, and an app may have thousands of volumes.
-    find_coming = cache(lambda key: find_coming_spec(state, state.apps[key]))
+    find_coming = cache(lambda key: find_target_spec(state, state.apps[key]))
     for _, spec in sorted(resulting.items()):
         for volume in sorted(map_written(spec)):
             if volume not in staying:
@@ -154,7 +158,7 @@ def _list_pairs(
                 staying[volume] = [
                     each for each in writers if each.namespace != namespace or short(each.name) not in touched
                 ]
-            pairs = (_Pair(volume, spec, other) for other in staying[volume])
+            pairs = (_WriterPair(volume, spec, other) for other in staying[volume])
             yield from filter(_overlaps, pairs)
 
 
@@ -164,18 +168,18 @@ def _list_writers(
     """Yield the specs that will write to a namespace's volume or a host path once their rollouts have finished."""
     is_path = volume.startswith("/")
     row = None if is_path else find_row(state, "volumes", namespace, volume)
-    if volume.startswith(_SETTINGS) or (row is not None and not row.is_writable_by_several):
+    if volume.startswith(_IGNORED_HOST_PREFIX) or (row is not None and not row.is_writable_by_several):
         return
     names = [volume] if is_path else [volume, f"{namespace}/{volume}"]
     keys = sorted({key for key, _ in state.find_mounting("specs", names)}.union(state.find_mounting("apps", names)))
     apps = (find_coming(key) for key in keys if key in state.apps)
     for spec in (*apps, *(state.jobs[key].spec for key in state.find_mounting("jobs", names))):
         is_near = is_path or spec.namespace == namespace
-        if is_near and volume in map_written(spec) and _is_lasting(spec) and not is_finished(state, spec):
+        if is_near and volume in map_written(spec) and _is_long_lived(spec) and not is_finished(state, spec):
             yield spec
 
 
-def _is_lasting(spec: WorkloadSpec) -> bool:
+def _is_long_lived(spec: WorkloadSpec) -> bool:
     """Return whether a workload keeps running or recurs, unlike hooks and unscheduled jobs, which run once.
 
     A stopped app counts, because starting its stack starts it.
@@ -185,11 +189,11 @@ def _is_lasting(spec: WorkloadSpec) -> bool:
 
 def _find_present(state: State, namespace: str, name: str) -> WorkloadSpec | None:
     if (app := find_row(state, "apps", namespace, name)) is not None:
-        return find_coming_spec(state, app)
+        return find_target_spec(state, app)
     return None if (job := find_row(state, "jobs", namespace, name)) is None else job.spec
 
 
-def _find_result(state: State, namespace: str, change: Planned) -> WorkloadSpec | None:
+def _find_result(state: State, namespace: str, change: PlannedChange) -> WorkloadSpec | None:
     after = change.spec or change.after
     return after if isinstance(after, WorkloadSpec) else _find_present(state, namespace, change.name)
 
@@ -206,7 +210,7 @@ def _list_paths(spec: WorkloadSpec, volume: str) -> set[str]:
     return {path.rstrip("/") for _, path in _list_mounts(spec, volume)}
 
 
-def _overlaps(pair: _Pair) -> bool:
+def _overlaps(pair: _WriterPair) -> bool:
     return any(
         one.startswith(other) or other.startswith(one)
         for one, _ in _list_mounts(pair.planned, pair.volume)
@@ -214,13 +218,13 @@ def _overlaps(pair: _Pair) -> bool:
     )
 
 
-def _has_outdated_mount(pair: _Pair, declared: frozenset[str] | None) -> bool:
+def _has_outdated_mount(pair: _WriterPair, declared: frozenset[str] | None) -> bool:
     return declared is not None and _list_paths(pair.staying, pair.volume).isdisjoint(
         each.rstrip("/") for each in declared
     )
 
 
-def _is_same_program(pair: _Pair) -> bool:
+def _is_same_program(pair: _WriterPair) -> bool:
     """Return whether the pair looks like one service under two names, rather than an app and its worker or proxy."""
     one, two = pair.planned, pair.staying
     if isinstance(one, JobSpec) != isinstance(two, JobSpec):

@@ -21,7 +21,7 @@ from api.deploy_engine.variable_secrets import find_named_secrets, resolve_varia
 from api.dispatch.batch import Operation, RecordWrite
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, Unavailable
-from api.specs.stored_inputs import rely_on
+from api.specs.stored_inputs import limit_to_author_permissions
 from consensus.log.features import ONE_VARIABLE_STORE, SECRET_REFERENCES, STACK_SETTINGS
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.ownership import AuthorRights
@@ -277,9 +277,9 @@ def rely_on_settings(call: Call, stack: str, settings: StackSettings, version: i
         raise Conflict(f"variables_secret: {error}; store the stack's variables there, or an empty text for none")
     is_git = find_git_config(state, stack) is not None
     if has_own_input(settings) or (not is_git and settings.git_variables != GitVariables()):
-        rely_on(call, find_secret(state, home, SETTINGS_SECRET), stack, version)
+        limit_to_author_permissions(call, find_secret(state, home, SETTINGS_SECRET), stack, version)
     for row in () if is_git else find_named_secrets(state, home, settings):
-        rely_on(call, row, stack)
+        limit_to_author_permissions(call, row, stack)
 
 
 def has_own_input(settings: StackSettings) -> bool:

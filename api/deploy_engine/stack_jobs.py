@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.dispatch.batch import Operation
 from api.views.job import list_stack_jobs
 from consensus.model.namespace import short
 from consensus.store.state import State
 
 
-def plan_job_stops(state: State, stack: str) -> Iterator[Planned]:
+def plan_job_stops(state: State, stack: str) -> Iterator[PlannedChange]:
     """Plan to suspend the schedules, and to stop the runs in progress, which would lose the services they use."""
     for job in list_stack_jobs(state, stack):
         if job.spec.schedule is None:
@@ -19,15 +19,15 @@ def plan_job_stops(state: State, stack: str) -> Iterator[Planned]:
         paths = [] if job.spec.suspended else ["suspend"]
         paths += [f"runs/{run.id}/stop" for run in state.list_runs(job.name) if not run.status.finished]
         operations = tuple(_make_operation(stack, job.name, path) for path in paths)
-        yield Planned("job", short(job.name), "stop" if paths else "none", follow_ups=operations)
+        yield PlannedChange("job", short(job.name), "stop" if paths else "none", follow_ups=operations)
 
 
-def plan_job_starts(state: State, stack: str) -> Iterator[Planned]:
+def plan_job_starts(state: State, stack: str) -> Iterator[PlannedChange]:
     """Plan to resume the schedules, except those that the stack's files suspend."""
     for job in list_stack_jobs(state, stack):
         if job.spec.schedule is not None:
             operations = (_make_operation(stack, job.name, "resume"),) if job.is_paused else ()
-            yield Planned("job", short(job.name), "start" if operations else "none", follow_ups=operations)
+            yield PlannedChange("job", short(job.name), "start" if operations else "none", follow_ups=operations)
 
 
 def _make_operation(stack: str, job: str, path: str) -> Operation:

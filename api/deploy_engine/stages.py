@@ -12,9 +12,9 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned, is_present
-from api.deploy_engine.moves import Entrances, list_moving
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.changes import PlannedChange, is_present
+from api.deploy_engine.moves import Endpoints, list_moving
+from api.deploy_engine.wanted import DesiredObjects
 from consensus.apply.naming import as_written
 from consensus.model.app_spec import AppSpec
 from consensus.model.stack_checkpoint import ComingPorts
@@ -34,21 +34,23 @@ class Plan(Struct, frozen=True):
 
     state: State
     stack: str
-    wanted: Wanted
-    changes: list[Planned]
-    replan: Callable[[Wanted], list[Planned]]
+    wanted: DesiredObjects
+    changes: list[PlannedChange]
+    replan: Callable[[DesiredObjects], list[PlannedChange]]
     warnings: Sequence[str] = ()
 
 
 class FirstStage(Struct, frozen=True):
     """The first stage of a deploy. `deferred` are the plan's changes that `wanted` omits, wholly or in part."""
 
-    wanted: Wanted
-    deferred: list[Planned]
+    wanted: DesiredObjects
+    deferred: list[PlannedChange]
     coming_ports: dict[str, ComingPorts]
 
 
-def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Planned]) -> FirstStage | None:
+def plan_first_stage(
+    state: State, namespace: str, wanted: DesiredObjects, planned: Sequence[PlannedChange]
+) -> FirstStage | None:
     """Return the first stage of the plan for `wanted`, or None if there is nothing to defer."""
     home = map_namespaces(state, "apps")
     keys = {
@@ -62,7 +64,7 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
     # An app that is replaced by a job of the same name, or vice versa, must give up the name immediately.
     names = wanted.apps.keys() | wanted.jobs.keys()
     leaving = {name for name, old in present.items() if name not in names and _may_stay(state, old, changing, present)}
-    apps, held = dict(wanted.apps), Entrances.of(*(present[name] for name in leaving))
+    apps, held = dict(wanted.apps), Endpoints.of(*(present[name] for name in leaving))
     for name, moving in list_moving(present, changing).items():
         if name not in changing:
             continue
@@ -72,7 +74,7 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
             apps[name], held = same, held | moving
     coming = {}
     for name, spec in changing.items():
-        taken = (held & Entrances.of(spec)) - Entrances.of(present.get(name))
+        taken = (held & Endpoints.of(spec)) - Endpoints.of(present.get(name))
         if taken and apps[name] is spec:
             apps[name] = taken.remove_from(spec)
             coming[name] = _list_coming_ports(spec)
@@ -87,13 +89,13 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
     return FirstStage(replace(wanted, apps=apps, spared=wanted.spared | spared), deferred, coming)
 
 
-def hold_back_traffic(plan: Plan) -> FirstStage:
+def plan_adoption_stage(plan: Plan) -> FirstStage:
     """Return the first stage of adopting a running Compose project: the apps without their ports and domains.
 
     They receive no traffic yet, so that a rollback loses no writes.
     """
-    public = {name: spec for name, spec in plan.wanted.apps.items() if Entrances.of(spec)}
-    apps = {**plan.wanted.apps, **{name: Entrances.of(spec).remove_from(spec) for name, spec in public.items()}}
+    public = {name: spec for name, spec in plan.wanted.apps.items() if Endpoints.of(spec)}
+    apps = {**plan.wanted.apps, **{name: Endpoints.of(spec).remove_from(spec) for name, spec in public.items()}}
     deferred = [each for each in plan.changes if each.kind == "app" and each.name in public]
     coming = {name: _list_coming_ports(spec) for name, spec in public.items()}
     return FirstStage(replace(plan.wanted, apps=apps), deferred, coming)

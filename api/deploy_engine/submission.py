@@ -15,11 +15,11 @@ import trio
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.checkpoints import make_adoption_checkpoint, make_checkpoint, make_id, plan_checkpoint
 from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin, plan_rendering
-from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
-from api.deploy_engine.stages import FirstStage, Plan, Stage, hold_back
+from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, dry_run_plan, execute
+from api.deploy_engine.stages import FirstStage, Plan, Stage, plan_first_stage
 from api.deploy_engine.successors import check_successors, explain_no_successor
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
@@ -55,7 +55,7 @@ from consensus.store.state import State
 T = TypeVar("T")
 Timeout = Annotated[float, Meta(ge=0, le=10**9)]
 _OBJECT_TABLES = ("apps", "jobs", "volumes", "secrets", "config_files", "network_policies")
-MOST_PLANS = 5
+MAX_PLAN_ATTEMPTS = 5
 
 
 class Submission(Struct, frozen=True, kw_only=True):
@@ -102,7 +102,7 @@ UNRECORDED, CHART = Submission(is_recorded=False), Submission(is_chart=True)
 
 async def replanning(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]) -> T:
     """Return the result of `attempt`, retrying if it is rejected after a concurrent change to the stack."""
-    for _ in range(MOST_PLANS):
+    for _ in range(MAX_PLAN_ATTEMPTS):
         seen, warnings = _observe_changes(call.state, stack), list(call.image_warnings)
         try:
             return await attempt()
@@ -184,7 +184,7 @@ def _find_blockers(plan: Plan) -> Blockers:
 
 async def plan_first_changes(
     call: Call, plan: Plan, *, has_stages: bool = True
-) -> tuple[list[Planned], FirstStage | None]:
+) -> tuple[list[PlannedChange], FirstStage | None]:
     """Validate the whole plan. Return the changes to make now, and the first stage if the deploy is split."""
     now, first = await _split_stages(call, plan) if has_stages else (plan.changes, None)
     check_successors(plan.state, plan.stack, now)
@@ -205,14 +205,14 @@ async def predict_stops(call: Call, plan: Plan, submission: Submission) -> list[
     return [] if submission.has_stages else [f"a deploy that is not atomic, as with --detach, is refused: {reason}"]
 
 
-async def _split_stages(call: Call, plan: Plan) -> tuple[list[Planned], FirstStage | None]:
-    first = await trio.to_thread.run_sync(hold_back, plan.state, plan.stack, plan.wanted, plan.changes)
+async def _split_stages(call: Call, plan: Plan) -> tuple[list[PlannedChange], FirstStage | None]:
+    first = await trio.to_thread.run_sync(plan_first_stage, plan.state, plan.stack, plan.wanted, plan.changes)
     if first is None:
         return plan.changes, None
-    await rehearse_plan(call, plan.changes)
+    await dry_run_plan(call, plan.changes)
     early = await trio.to_thread.run_sync(plan.replan, first.wanted)
     try:
-        await rehearse_plan(call, early)
+        await dry_run_plan(call, early)
     except* (Conflict, InvalidRequest, PermissionDenied):
         # The old and new objects cannot coexist, for example because of a quota, so deploy in one stage.
         first = None
@@ -227,7 +227,7 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
         _refuse_late_stage(call, plan, submission)
     if is_queued := submission.adoption is not None or must_queue(plan, submission):
         # The state machine's rejections are known only after the rollouts have ended. An adoption has none to wait for.
-        await rehearse_plan(call, plan.changes, more, applied=submission.adoption is not None)
+        await dry_run_plan(call, plan.changes, more, applied=submission.adoption is not None)
         now = [each for each in plan.changes if each.kind not in MEMBER_KINDS or each.verb == "none"]
         pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
     else:
@@ -277,7 +277,13 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
 
 
 def _make_checkpoint(
-    call: Call, plan: Plan, submission: Submission, now: Sequence[Planned], first: FirstStage | None, *, is_queued: bool
+    call: Call,
+    plan: Plan,
+    submission: Submission,
+    now: Sequence[PlannedChange],
+    first: FirstStage | None,
+    *,
+    is_queued: bool,
 ) -> StackCheckpoint | None:
     if submission.adoption is not None:
         return make_adoption_checkpoint(plan)

@@ -19,15 +19,22 @@ from msgspec.structs import replace
 
 from api.deploy_engine.decrypted import NAME_PREFIX
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import ComposeContent, Wanted
+from api.deploy_engine.wanted import ComposeContent, DesiredObjects
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.expansion import limit_document, spend
 from consensus.model.mounts import DataMount
-from consensus.model.secret_references import EXPANDED_FIELDS, GROWTH, PREFIX, REFERENCE, expand, list_references
+from consensus.model.secret_references import (
+    EXPANDED_FIELDS,
+    EXPANSION_LIMIT_NAME,
+    PREFIX,
+    REFERENCE,
+    expand,
+    list_references,
+)
 from consensus.model.workload import WorkloadSpec
 
-_SHORTEST_NOTED = 8
+_MIN_WARNED_LENGTH = 8
 """Shorter values get no warning, because variable files also hold names, tags and ports."""
 _OWN_LABELS = "hivemind."
 _MATCH = "_AS_TEXT"
@@ -42,15 +49,15 @@ def name_references(variables: Variables) -> dict[str, str]:
     return {reference: value for reference, _, value in list_references(variables)}
 
 
-def conceal(wanted: Wanted, variables: Variables) -> Wanted:
+def conceal(wanted: DesiredObjects, variables: Variables) -> DesiredObjects:
     """Return `wanted` with the values of `variables` replaced by references, plus the secrets that hold them."""
     values = name_references(variables)
     wanted, found = replace_values(wanted, values)
     return bind_references(move_configs(wanted, values.values()), values | found)
 
 
-@limit_document(GROWTH)
-def replace_values(wanted: Wanted, values: Mapping[str, str]) -> tuple[Wanted, dict[str, str]]:
+@limit_document(EXPANSION_LIMIT_NAME)
+def replace_values(wanted: DesiredObjects, values: Mapping[str, str]) -> tuple[DesiredObjects, dict[str, str]]:
     """Replace each occurrence of one of `values` with a reference. Return the result and the values that were found.
 
     A match may be a coincidence, so it must not change when its variable does. It therefore gets a separate reference
@@ -87,7 +94,7 @@ def replace_values(wanted: Wanted, values: Mapping[str, str]) -> tuple[Wanted, d
     return map_containers(wanted, convert), found
 
 
-def move_configs(wanted: Wanted, values: Collection[str]) -> Wanted:
+def move_configs(wanted: DesiredObjects, values: Collection[str]) -> DesiredObjects:
     """Convert each config file that contains a secret reference or one of `values` into a secret."""
 
     def is_secret(content: ComposeContent) -> bool:
@@ -106,10 +113,10 @@ def move_configs(wanted: Wanted, values: Collection[str]) -> Wanted:
     return replace(map_containers(wanted, convert), secrets=secrets, configs=configs) if moved else wanted
 
 
-@limit_document(GROWTH)
+@limit_document(EXPANSION_LIMIT_NAME)
 def bind_references(
-    wanted: Wanted, values: Mapping[str, str], *, existing: Collection[str] = (), frozen: Collection[str] = ()
-) -> Wanted:
+    wanted: DesiredObjects, values: Mapping[str, str], *, existing: Collection[str] = (), frozen: Collection[str] = ()
+) -> DesiredObjects:
     """Add a secret mount for each reference in a container, and add the secrets that hold the values.
 
     The references in `existing` already have a secret, and need no value. The secrets of `frozen` references keep their
@@ -147,7 +154,7 @@ def is_variable_mount(mount: DataMount) -> bool:
     return mount.env is not None and mount.env.startswith(PREFIX) and mount.name == mount_variable(mount.env).name
 
 
-def list_used_references(wanted: Wanted) -> set[str]:
+def list_used_references(wanted: DesiredObjects) -> set[str]:
     """Return the names of the secret references in the fields where nodes expand them."""
     return {name for spec in wanted.workloads for _, each in spec.containers for name in list_references_of(each)}
 
@@ -164,20 +171,21 @@ def list_references_of(container: ContainerSettings) -> list[str]:
     return found
 
 
-def map_containers(wanted: Wanted, convert: Callable[[Any], Any]) -> Wanted:
-    apps = {name: convert(spec).with_sides(convert) for name, spec in wanted.apps.items()}
+def map_containers(wanted: DesiredObjects, convert: Callable[[Any], Any]) -> DesiredObjects:
+    apps = {name: convert(spec).map_side_containers(convert) for name, spec in wanted.apps.items()}
     return replace(
-        wanted, apps=apps, jobs={name: convert(spec).with_sides(convert) for name, spec in wanted.jobs.items()}
+        wanted, apps=apps, jobs={name: convert(spec).map_side_containers(convert) for name, spec in wanted.jobs.items()}
     )
 
 
-def _join_visible_texts(wanted: Wanted) -> str:
+def _join_visible_texts(wanted: DesiredObjects) -> str:
     """Return the concatenated text of all fields that cannot hold references, and so stay visible."""
 
     def clear(container: C) -> C:
         cleared: C = map_texts(container, lambda _: "")
         if isinstance(cleared, AppSpec):
-            # A token in a header is a real secret. It stays hidden elsewhere, and `note_shown` warns about the route.
+            # A token in a header is a real secret. It stays hidden elsewhere, and `warn_of_exposed_secrets` warns about
+            # the route.
             return replace(cleared, routes=[replace(route, headers=None) for route in cleared.routes])
         return cleared
 
@@ -188,7 +196,7 @@ def _join_visible_texts(wanted: Wanted) -> str:
             for item in value.values() if isinstance(value, dict) else value:
                 yield from list_texts(item)
 
-    specs = [clear(spec).with_sides(clear) for spec in wanted.workloads]
+    specs = [clear(spec).map_side_containers(clear) for spec in wanted.workloads]
     directories = [spec.env.get(_DATA_DIRECTORY) for spec in wanted.workloads]
     return "\0".join(set(list_texts(msgspec.to_builtins([specs, directories, list(wanted.policies.values())]))))
 
@@ -239,12 +247,12 @@ def map_texts(value: Any, change: Callable[[str], str]) -> Any:
     return value
 
 
-def note_shown(spec: WorkloadSpec, values: Mapping[str, str]) -> Iterator[Note]:
+def warn_of_exposed_secrets(spec: WorkloadSpec, values: Mapping[str, str]) -> Iterator[Note]:
     """Yield a warning for each field that contains the value of a secret variable in plain text."""
     for field, content in msgspec.to_builtins(spec).items():
         text = msgspec.json.encode(content).decode() if field not in ("name", "namespace", "secrets", "labels") else ""
         for name, value in values.items():
-            if len(value) >= _SHORTEST_NOTED and msgspec.json.encode(value).decode()[1:-1] in text:
+            if len(value) >= _MIN_WARNED_LENGTH and msgspec.json.encode(value).decode()[1:-1] in text:
                 variable = name.removeprefix(PREFIX)
                 yield Note(
                     f"{spec.name}: {field}", f"shows the secret variable {variable} to all who may see the stack"

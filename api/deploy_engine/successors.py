@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.http.errors import Conflict
 from consensus.apply.naming import as_written
 from consensus.log.features import STARTABLE_SUCCESSORS
@@ -18,7 +18,7 @@ from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
-def check_successors(state: State, stack: str, planned: Sequence[Planned]) -> None:
+def check_successors(state: State, stack: str, planned: Sequence[PlannedChange]) -> None:
     """Raise `Conflict` if none of the nodes that a replacement service needs is schedulable.
 
     `planned` are the changes that are applied now.
@@ -27,7 +27,7 @@ def check_successors(state: State, stack: str, planned: Sequence[Planned]) -> No
         raise Conflict(reason)
 
 
-def explain_no_successor(state: State, stack: str, planned: Sequence[Planned]) -> str | None:
+def explain_no_successor(state: State, stack: str, planned: Sequence[PlannedChange]) -> str | None:
     if state.feature_level < STARTABLE_SUCCESSORS or all(node.schedulable for node in state.nodes.values()):
         return None
     apps = [each for each in planned if each.kind == "app"]
@@ -41,7 +41,7 @@ def explain_no_successor(state: State, stack: str, planned: Sequence[Planned]) -
     return None
 
 
-def _list_possible_nodes(state: State, old: App, new: Planned) -> list[str]:
+def _list_possible_nodes(state: State, old: App, new: PlannedChange) -> list[str]:
     """Return the nodes on which `new` could replace `old`, or an empty list if it is not a replacement."""
     if not isinstance(new.spec, AppSpec):
         return []

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.notes import Note
 from api.deploy_engine.wanted import OWNER, Owner
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.workload import WorkloadSpec
 
 
-def note_takeovers(namespace: str, planned: Iterable[Planned]) -> Iterator[Note]:
+def warn_of_takeovers(namespace: str, planned: Iterable[PlannedChange]) -> Iterator[Note]:
     """Yield a note for each update after which an app or job no longer belongs to its owner.
 
     A manifest replaces any object with its name, including that object's domains and mounts, and the owner's next

@@ -11,13 +11,13 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from api.deploy_engine.substitutions import decode_text
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.http.errors import UnresolvedReference
 from consensus.queries.unresolved_references import Unresolved, advise_for_files, describe, find_in_fields
 from consensus.store.state import State
 
 
-def refuse_unresolved(state: State, namespace: str, wanted: Wanted) -> None:
+def refuse_unresolved(state: State, namespace: str, wanted: DesiredObjects) -> None:
     """Raise `UnresolvedReference` if `wanted` still has an unresolved reference after secret variables were bound."""
     if found := list(find_unresolved(wanted)):
         if wanted.project is not None:
@@ -26,7 +26,7 @@ def refuse_unresolved(state: State, namespace: str, wanted: Wanted) -> None:
         raise UnresolvedReference(f"{describe(found)}. {advise_for_files(state, namespace, found)}")
 
 
-def find_unresolved(wanted: Wanted) -> Iterator[Unresolved]:
+def find_unresolved(wanted: DesiredObjects) -> Iterator[Unresolved]:
     for spec in wanted.workloads:
         yield from (replace(each, place=f"{each.place} of {spec.name}") for each in find_in_fields(spec))
     for name, volume in wanted.volumes.items():

@@ -7,9 +7,9 @@ import msgspec
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.substitutions import Variables, name_references
 from api.dispatch.call import Call
-from api.specs.stored_inputs import rely_on
+from api.specs.stored_inputs import limit_to_author_permissions
 from consensus.model.secret_references import PREFIX, VARIABLES_SECRET, list_variables
-from consensus.rights.access import SEE_ENV
+from consensus.rights.access import VIEW_ENV
 
 
 def select_secret_values(call: Call, namespace: str, document: object, variables: Variables) -> dict[str, str]:
@@ -22,6 +22,6 @@ def select_secret_values(call: Call, namespace: str, document: object, variables
     names = list_variables(msgspec.json.encode(document).decode()) if known else []
     values = {name: known[PREFIX + name] for name in names if PREFIX + name in known}
     if values:
-        call.identity.authorise_in(SEE_ENV, namespace)
-        rely_on(call, find_secret(call.state, namespace, VARIABLES_SECRET), namespace)
+        call.identity.authorise_in(VIEW_ENV, namespace)
+        limit_to_author_permissions(call, find_secret(call.state, namespace, VARIABLES_SECRET), namespace)
     return values

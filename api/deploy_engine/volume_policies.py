@@ -9,10 +9,10 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted, convert_or_note
-from consensus.model.namespace import in_command, short
+from api.deploy_engine.wanted import DesiredObjects, convert_or_note
+from consensus.model.namespace import format_for_command, short
 from consensus.model.volume import Volume
-from consensus.model.volume_group import LEAST_NODES_TO_FENCE, SYNC_INTERVAL_S, PolicyRequest, VolumePolicy
+from consensus.model.volume_group import MIN_NODES_TO_FENCE, SYNC_INTERVAL_S, PolicyRequest, VolumePolicy
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.replica_volumes import OWNER
 from consensus.queries.volume_groups import (
@@ -38,7 +38,7 @@ def read_request(value: Any, place: str, notes: list[Note]) -> PolicyRequest | N
     return None if problems else request
 
 
-def list_policy_changes(state: State, namespace: str, wanted: Wanted) -> Iterator[tuple[Volume, PolicyRequest]]:
+def list_policy_changes(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[tuple[Volume, PolicyRequest]]:
     """Yield the existing volumes whose policy differs from what the file asks for."""
     for volume, request in _list_existing(state, namespace, wanted):
         present = find_policy(state, volume.name)
@@ -57,10 +57,10 @@ def describe_policy(policy: VolumePolicy) -> PolicyRequest:
     )
 
 
-def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool) -> Iterator[Note]:
+def describe_policy_effects(state: State, namespace: str, wanted: DesiredObjects, *, dry_run: bool) -> Iterator[Note]:
     """Yield notes on the volume copies that a deploy deletes, and on those it keeps although the file omits them."""
     of_databases = _map_database_volumes(state, namespace, wanted)
-    yield from _note_protection(state, namespace, wanted, of_databases)
+    yield from _describe_protection(state, namespace, wanted, of_databases)
     for volume, request in _list_existing(state, namespace, wanted):
         place, before = f"volume {short(volume.name)}", find_policy(state, volume.name)
         after = request.apply_to(before)
@@ -72,7 +72,7 @@ def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool
         elif problem := next(after.problems(), None):
             yield Note(place, ": ".join(problem), refused=True)
         elif request.copies is None and before.copies > implied:
-            command = f"hivemind volume update {in_command(volume.name, volume.namespace)} --copies 1"
+            command = f"hivemind volume update {format_for_command(volume.name, volume.namespace)} --copies 1"
             yield Note(
                 place, f"keeps its {before.copies} copies, which the file does not name; `{command}` removes them"
             )
@@ -83,7 +83,7 @@ def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool
             yield Note(place, f"its data moves into the storage pool{_describe_restart(state, volume)}")
 
 
-def _map_database_volumes(state: State, namespace: str, wanted: Wanted) -> dict[str, str]:
+def _map_database_volumes(state: State, namespace: str, wanted: DesiredObjects) -> dict[str, str]:
     """Return the database that writes to each volume, by the volume's key."""
     homes = map_namespaces(state, "volumes")
     return {
@@ -95,7 +95,9 @@ def _map_database_volumes(state: State, namespace: str, wanted: Wanted) -> dict[
     }
 
 
-def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases: Mapping[str, str]) -> Iterator[Note]:
+def _describe_protection(
+    state: State, namespace: str, wanted: DesiredObjects, of_databases: Mapping[str, str]
+) -> Iterator[Note]:
     """Yield notes on the automatic replication of database volumes, or on why there is none.
 
     The cluster sets it up in `consensus.apply.database.protect_volumes`.
@@ -119,7 +121,7 @@ def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases:
             if not policy.needs_pool:
                 advice = "give it `x-hivemind: {copies: 2}`, or `{pooled: true}`"
                 yield Note(place, f"has settings of its own, without the storage pool that {app} needs: {advice}")
-            elif asked.copies is None and hosts >= LEAST_NODES_TO_FENCE and is_single:
+            elif asked.copies is None and hosts >= MIN_NODES_TO_FENCE and is_single:
                 # Only advise, because earlier versions did not record who chose the number of copies.
                 advice = "give it `x-hivemind: {copies: 2}`, or `{copies: 1}` to leave it so"
                 yield Note(
@@ -131,7 +133,7 @@ def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases:
             copies = make_database_policy(state, key, hosts).copies
             message = f"gets the storage pool{f' and {copies} copies' if copies > 1 else ''}, as {app} is a database"
             if copies == 1:
-                message += f"; a replica is added automatically once there are {LEAST_NODES_TO_FENCE} nodes with a pool"
+                message += f"; a replica is added automatically once there are {MIN_NODES_TO_FENCE} nodes with a pool"
             if existing is not None and not before.needs_pool and _is_outside(state, existing):
                 message += f"; its data moves into the pool{_describe_restart(state, existing)}"
             yield Note(place, message)
@@ -152,7 +154,7 @@ def _is_outside(state: State, volume: Volume) -> bool:
     return has_data and not is_in_pool(state, volume.name)
 
 
-def _list_existing(state: State, namespace: str, wanted: Wanted) -> Iterator[tuple[Volume, PolicyRequest]]:
+def _list_existing(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[tuple[Volume, PolicyRequest]]:
     """Yield the file's existing volumes, including per-replica volumes, each with its requested policy."""
     homes = map_namespaces(state, "volumes")
     for name in wanted.volumes:

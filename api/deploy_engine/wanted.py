@@ -81,7 +81,7 @@ class Owner(Struct, frozen=True):
         return f"{self.label.rpartition('.')[2]} {self.name!r}"
 
 
-class Wanted(Struct, frozen=True, kw_only=True):
+class DesiredObjects(Struct, frozen=True, kw_only=True):
     """The desired objects of a deploy, by name, together with the options for applying them.
 
     Attributes:
@@ -133,11 +133,11 @@ class Wanted(Struct, frozen=True, kw_only=True):
     rendering: Rendering | None = None
     kept: frozenset[str] = frozenset()
 
-    def set_owner(self, owner: Owner) -> Wanted:
+    def set_owner(self, owner: Owner) -> DesiredObjects:
         """Return a copy with the label of `owner` on all apps, jobs and network policies."""
         return self.add_labels({owner.label: owner.name})
 
-    def add_labels(self, labels: Mapping[str, str]) -> Wanted:
+    def add_labels(self, labels: Mapping[str, str]) -> DesiredObjects:
         """Return a copy with `labels` on all apps, jobs and network policies."""
 
         def changed(rows: Mapping[str, W]) -> dict[str, W]:
@@ -145,7 +145,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
         return replace(self, apps=changed(self.apps), jobs=changed(self.jobs), policies=changed(self.policies))
 
-    def label_contents(self, labels: Mapping[str, str]) -> Wanted:
+    def label_contents(self, labels: Mapping[str, str]) -> DesiredObjects:
         """Return a copy with `labels` on all secrets and configs. They take effect only on those that a deploy
         creates.
         """
@@ -158,7 +158,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     def has_service(self, name: str) -> bool:
         return any(each.name == name for spec in self.workloads for each in (spec, *spec.sidecars))
 
-    def select(self, names: Collection[str]) -> Wanted:
+    def select(self, names: Collection[str]) -> DesiredObjects:
         """Return a copy with only these apps and jobs."""
         apps = {name: spec for name, spec in self.apps.items() if name in names}
         return replace(self, apps=apps, jobs={name: spec for name, spec in self.jobs.items() if name in names})

@@ -13,16 +13,18 @@ from msgspec import Struct
 from consensus.commands import AnyCommand, Batch, ChangeSettings, ForgetRuns
 from consensus.model.namespace import DEFAULT, qualified, split
 
-_MOST = 20
-_LONGEST = 200
+_MAX_OBJECTS = 20
+_MAX_NAME_LENGTH = 200
 _NAMING_FIELDS = ("name", "username", "id", "key", "app", "job", "volume", "stack", "image", "address", "domain")
 
 
 def name_objects(command: AnyCommand) -> tuple[str, ...]:
     """Return an action and an object for each subcommand of `command`, such as ``create job shop/report``."""
     parts = command.commands if isinstance(command, Batch) else [command]
-    names = [f"{_describe_type(type(part))} {_find_name(part)}".strip()[:_LONGEST] for part in parts[:_MOST]]
-    return (*names, f"and {len(parts) - _MOST} more") if len(parts) > _MOST else tuple(names)
+    names = [
+        f"{_describe_type(type(part))} {_find_name(part)}".strip()[:_MAX_NAME_LENGTH] for part in parts[:_MAX_OBJECTS]
+    ]
+    return (*names, f"and {len(parts) - _MAX_OBJECTS} more") if len(parts) > _MAX_OBJECTS else tuple(names)
 
 
 @cache

@@ -35,9 +35,9 @@ class Background:
         """
         if self._nursery is None:
             raise Unavailable("this node is starting or stopping")
-        self._nursery.start_soon(self._run_contained, unit, work)
+        self._nursery.start_soon(self._run_reporting_errors, unit, work)
 
-    async def _run_contained(self, unit: str, work: Callable[[], Awaitable[None]]) -> None:
+    async def _run_reporting_errors(self, unit: str, work: Callable[[], Awaitable[None]]) -> None:
         try:
             # Give the work its own budget, because what remains of the request's could run out halfway.
             with limit_request():

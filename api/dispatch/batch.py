@@ -34,12 +34,12 @@ from api.http.errors import ApiError, ErrorBody, InvalidRequest, NotFound, trans
 from api.http.parameter import NAMESPACE
 from api.http.query import Query
 from api.http.responses import JSON, Response, encode
-from api.resources.names import Names
+from api.resources.names import NameResolver
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
 from consensus.commands import AnyCommand, Batch
 from consensus.log.entry import CommandId
-from consensus.model.expansion import MAX_ANSWER_BYTES
+from consensus.model.expansion import MAX_RESPONSE_BYTES
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
 from consensus.model.ownership import AuthorRights
@@ -48,7 +48,7 @@ from consensus.rights.access import Access
 from consensus.rights.reach import EVERYWHERE, NOWHERE
 from consensus.store.state import State
 
-MOST_DEPTH = 4
+MAX_DEPTH = 4
 """The maximum nesting of batches. An operation may issue operations of its own, as a stack deploy does."""
 
 
@@ -101,8 +101,8 @@ async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
         # Yield explicitly: reads never wait, so a hundred of them would otherwise block the event loop.
         await trio.lowlevel.checkpoint()
         try:
-            if size > MAX_ANSWER_BYTES:
-                raise InvalidRequest(f"not run: the earlier results exceed the limit of {MAX_ANSWER_BYTES >> 20} MiB")
+            if size > MAX_RESPONSE_BYTES:
+                raise InvalidRequest(f"not run: the earlier results exceed the limit of {MAX_RESPONSE_BYTES >> 20} MiB")
             results.append(await _run_one(*_prepare(batch, operation, number)))
             size += len(encode(results[-1]))
         except Exception as error:
@@ -113,7 +113,7 @@ async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
     return results
 
 
-async def _run_one(call: Call, names: Names | None) -> Result:
+async def _run_one(call: Call, names: NameResolver | None) -> Result:
     if names is None:
         return await _finish(call)
     if not is_keyed(call.route, call.headers, call.state):
@@ -148,7 +148,7 @@ async def run_atomically(
         with nullcontext() if batch.decision is None else batch.decision.preparing_batch(batch.state):
             prepared = await _prepare_all(batch, operations, titles, first, nursery)
         target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
-        parts = _list_parts(first, prepared)
+        parts = _list_scoped_commands(first, prepared)
         if last:
             parts += [(None, command) for command in last]
             target = f"{batch.target}, with {target}" if target else batch.target
@@ -164,7 +164,7 @@ async def run_atomically(
     return [one.result for one in prepared]
 
 
-async def rehearse(
+async def dry_run_atomically(
     batch: Call,
     operations: Sequence[Operation],
     titles: Sequence[str],
@@ -180,17 +180,19 @@ async def rehearse(
     async with trio.open_nursery() as nursery:
         prepared = await _prepare_all(batch, operations, titles, first, nursery)
         nursery.cancel_scope.cancel()
-    if applied and (refusal := await batch.predict_refusal(_list_parts(first, prepared))):
+    if applied and (refusal := await batch.predict_refusal(_list_scoped_commands(first, prepared))):
         raise _explain_refusal(refusal, titles, first, prepared)
 
 
-def _list_parts(first: Sequence[AnyCommand], prepared: Sequence[_Prepared]) -> list[tuple[Reach | None, AnyCommand]]:
+def _list_scoped_commands(
+    first: Sequence[AnyCommand], prepared: Sequence[_PreparedOperation]
+) -> list[tuple[Reach | None, AnyCommand]]:
     own = ((one.reach, command) for one in prepared for command in one.list_commands())
     return [*((None, command) for command in first), *own]
 
 
 def _explain_refusal(
-    refusal: Refusal, titles: Sequence[str], first: Sequence[AnyCommand], prepared: Sequence[_Prepared]
+    refusal: Refusal, titles: Sequence[str], first: Sequence[AnyCommand], prepared: Sequence[_PreparedOperation]
 ) -> ApiError:
     error, number = translate_refusal(refusal), (refusal.operation or 0) - len(first)
     by_command = [*(one.title for one in prepared for _ in one.list_commands()), *titles[len(prepared) :]]
@@ -203,13 +205,13 @@ async def _prepare_all(
     titles: Sequence[str],
     first: Sequence[AnyCommand],
     nursery: trio.Nursery,
-) -> list[_Prepared]:
+) -> list[_PreparedOperation]:
     """Run each operation's handler in `nursery` until it proposes its command. Raises `ApiError`."""
     prepared, after = [], batch.state
     for number, command in enumerate(first, len(operations)):
         after = _preview_command(after, command, number, batch.now_s)
     for number, operation in enumerate(operations):
-        one = _Prepared(batch, operation, number, after, titles[number])
+        one = _PreparedOperation(batch, operation, number, after, titles[number])
         prepared.append(one)
         nursery.start_soon(one.run)
         await one.stopped.wait()
@@ -230,7 +232,7 @@ def _preview_command(state: State, command: AnyCommand, number: int, now_s: floa
     return state if isinstance(apply_command(draft, command), Refusal) else draft.state
 
 
-class _Prepared:
+class _PreparedOperation:
     """One operation of an atomic batch, whose handler is suspended when it proposes its command.
 
     The operation may refer to objects that exist only in `after`, the state after the preceding operations.
@@ -246,7 +248,7 @@ class _Prepared:
         self._error: ApiError | None = None
         try:
             # A reference cycle would keep the call, and the state in it, until a garbage collection.
-            propose = partial(_Prepared._propose, weakref.proxy(self))
+            propose = partial(_PreparedOperation._propose, weakref.proxy(self))
             self.call, names = _prepare(batch, operation, number, propose=propose, after=after)
             self.call.attempt, self.call.decision, route = batch.attempt, batch.decision, self.call.route
             if names is not None:
@@ -302,13 +304,13 @@ class _Prepared:
 
 def _prepare(
     batch: Call, operation: Operation, number: int, *, propose: Propose | None = None, after: State | None = None
-) -> tuple[Call, Names | None]:
+) -> tuple[Call, NameResolver | None]:
     """Build the `Call` for an operation, and the names for `authorise_call` (None for a public route).
 
     Raises `ApiError` if the operation is invalid.
     """
-    if batch.depth >= MOST_DEPTH:
-        raise InvalidRequest(f"expected operations that are nested {MOST_DEPTH} levels deep at most")
+    if batch.depth >= MAX_DEPTH:
+        raise InvalidRequest(f"expected operations that are nested {MAX_DEPTH} levels deep at most")
     parts = urlsplit(operation.path)
     match = batch.services.table.find(operation.method.upper(), parts.path)
     if match is None:
@@ -324,7 +326,7 @@ def _prepare(
     variables: Mapping[str, str] = {name: unquote(value) for name, value in path.items()}
     names = None
     if route.access is not Access.PUBLIC:
-        names = Names(batch.identity, route.need, namespace or query.text(NAMESPACE.name), after)
+        names = NameResolver(batch.identity, route.need, namespace or query.text(NAMESPACE.name), after)
     body = b"" if operation.body is None else encode(operation.body)
 
     async def read_body() -> bytes:

@@ -32,9 +32,9 @@ from api.dispatch.background import Background
 from api.dispatch.decision import Decision
 from api.dispatch.own_term import OwnTerm
 from api.dispatch.response_store import ResponseStore
-from api.events.frames import Frames
+from api.events.frames import FrameCache
 from api.http import body as bodies
-from api.http.closing import Closing
+from api.http.closing import ShutdownSignal
 from api.http.errors import InvalidRequest, NotFound, ResponseLost, UnsupportedMediaType, translate_refusal
 from api.http.parameter import NAMESPACE
 from api.http.query import Query
@@ -42,7 +42,7 @@ from api.http.responses import Raw, Response
 from api.resources import etags
 from api.resources import listing as lists
 from api.resources.memo import Memo
-from api.resources.names import Names, Selector
+from api.resources.names import FilterNameResolver, NameResolver
 from api.resources.node_names import resolve_in_body, resolve_in_query
 from api.resources.noun import ReadContext
 from api.resources.ordered_keys import OrderedKeys
@@ -61,7 +61,7 @@ from consensus.model.ownership import AuthorRights
 from consensus.model.task import Task
 from consensus.outcomes import AnyOutcome, Refusal
 from consensus.queries.namespaces import map_namespaces
-from consensus.rights.reach import Reach
+from consensus.rights.reach import NamespaceScope
 from consensus.steps import run_steps
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -104,13 +104,13 @@ class Services(Struct, frozen=True):
     deps: Deps
     table: RouteTable[Call]
     authenticator: Authenticator
-    closing: Closing
+    closing: ShutdownSignal
     journal: Journal
     responses: ResponseStore
     catch_up: CatchUp
     background: Background
     limits: RateLimits
-    frames: Frames
+    frames: FrameCache
     items: Memo[Task, ContainerItem]
     health: HealthCounts
     answers: Memo[State, Raw]
@@ -166,8 +166,8 @@ class Call:
         query: Query,
         headers: Mapping[str, str],
         identity: Identity | None,
-        names: Names | None,
-        reach: Reach,
+        names: NameResolver | None,
+        reach: NamespaceScope,
         still_allowed: Callable[[], bool],
         read_body: Callable[[], Awaitable[bytes]],
         is_head: bool = False,
@@ -262,7 +262,9 @@ class Call:
         body = await trio.to_thread.run_sync(decode) if self._has_large_body else decode()
         # In a batch, prefix the object's name, because the field alone would not identify the object.
         name = getattr(body, "name", None) or next(iter(self.path.values()), "")
-        self.warnings += (f"{name}: {each}" if self.depth and name else each for each in numbers.judge_body(body))
+        self.warnings += (
+            f"{name}: {each}" if self.depth and name else each for each in numbers.list_body_warnings(body)
+        )
         return body if self._identity is None else resolve_in_body(self.state, self._identity, body)
 
     async def refuse(self, problems: Iterator[tuple[str, str]]) -> None:
@@ -283,11 +285,11 @@ class Call:
         in_body = bodies.decode(await self._read_body(), _BodyNamespace).namespace
         if prefix is not None and in_body not in (None, prefix):
             raise InvalidRequest(f"namespace: expected {prefix!r}, as in the name, got {in_body!r}")
-        namespace = prefix or in_body or self.usual_namespace
+        namespace = prefix or in_body or self.default_namespace
         return cast("N", replace(cast("Any", body), name=name, namespace=namespace))
 
     @property
-    def usual_namespace(self) -> str:
+    def default_namespace(self) -> str:
         """The default namespace for a new object whose name and body give none."""
         if self._names is not None and self._names.namespace is not None:
             return self._names.namespace
@@ -392,7 +394,7 @@ class Call:
         self._admit(command)
         return await self._commit(command, about=about, target=self.target, reach=(self.origin_reach,))
 
-    async def rehearse(self, *commands: AnyCommand) -> None:
+    async def perform_dry_run(self, *commands: AnyCommand) -> None:
         """Dry-run `commands`: raise the `ApiError` that proposing them would raise, but change nothing."""
         for command in commands:
             self._admit(command)
@@ -421,7 +423,7 @@ class Call:
     def _admit(self, command: AnyCommand) -> None:
         admit(self.state, self.author, command)
         admit_placement(self.state, command)
-        self.warnings += numbers.judge_command(command)
+        self.warnings += numbers.list_setting_warnings(command)
         admit_from_run(self.state, self.identity, command)
         admit_commit(self.state, self.author, command)
         admit_variables(self.state, self.author, command, self.now_s)
@@ -577,7 +579,7 @@ class Call:
 
     def note(self, message: str = "", *, outcome: str = "done") -> None:
         """Write an audit log record for an action that proposes no command."""
-        self.services.journal.note_request(
+        self.services.journal.record_request(
             self.identity,
             address=self.address,
             action=self.route.name,
@@ -595,11 +597,13 @@ class Call:
             raise RuntimeError(f"{self.route.name} is not declared as a list")
         return self.route.listing
 
-    def read_list_request(self) -> lists.Request:
+    def read_list_request(self) -> lists.ListRequest:
         """Parse the list options (filters, sorting and paging) from the query. Raises `InvalidRequest`."""
         # The route's own parameters are for its handler, and are no filters.
         query = self.query.omit(self.route.parameters)
-        return lists.read(query, self._listing, Selector(self.state, self.reach, self.query.text(NAMESPACE.name)))
+        return lists.read(
+            query, self._listing, FilterNameResolver(self.state, self.reach, self.query.text(NAMESPACE.name))
+        )
 
     async def paginate(self, sources: Sequence[S], show: Callable[[S], Struct]) -> Response:
         """Convert `sources` with `show`, and return the page that the query selects.
@@ -613,12 +617,14 @@ class Call:
             request = replace(request, filters=(self._is_within_reach, *request.filters))
         return await self.make_page(sources, show, request)
 
-    async def make_page(self, sources: Sequence[S], show: Callable[[S], Struct], request: lists.Request) -> Response:
+    async def make_page(
+        self, sources: Sequence[S], show: Callable[[S], Struct], request: lists.ListRequest
+    ) -> Response:
         """Return a page like `paginate`, but without permission filtering: the client must be allowed to see all
         `sources`.
         """
         listing, total = self._listing, len(sources)
-        if request.as_they_come:
+        if request.is_unfiltered_and_unsorted:
             sources = request.select_page(sources)
         items: list[Struct] = []
         deadline_s = time.perf_counter() + SLICE_S
@@ -629,7 +635,7 @@ class Call:
                 await trio.lowlevel.checkpoint()
                 deadline_s = time.perf_counter() + SLICE_S
         await trio.lowlevel.checkpoint()
-        if request.as_they_come:
+        if request.is_unfiltered_and_unsorted:
             return Response(lists.make_page(items, total, request, listing))
         page = lists.sort_items(items, request)[request.offset : request.offset + request.limit]
         return Response(lists.make_page(page, len(items), request, listing))

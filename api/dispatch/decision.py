@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.http.errors import Overtaken
-from consensus.apply.origin import OVERTAKEN, holds, make_premise
+from consensus.apply.origin import OVERTAKEN, make_premise, premises_hold
 from consensus.log.features import PREMISES
 from consensus.model.origin import Guard, Origin
 from consensus.outcomes import Refusal
@@ -67,5 +67,7 @@ class Decision(Struct):
         premises = self.premises.values()
         if not isinstance(committed.outcome, Refusal):
             self.after, self.premises = committed.state, {}
-        elif committed.outcome == OVERTAKEN or (committed.state is not None and not holds(committed.state, premises)):
+        elif committed.outcome == OVERTAKEN or (
+            committed.state is not None and not premises_hold(committed.state, premises)
+        ):
             raise Overtaken(OVERTAKEN.message)

@@ -13,10 +13,10 @@ from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from api.admission.pipeline_runs import authorise_request
-from api.auth.authenticator import bearer
+from api.auth.authenticator import parse_bearer
 from api.auth.identity import Identity
-from api.auth.rate_limits import FREE_READER, Use, enforce, make_limit_headers, pick_tighter
-from api.auth.revocable import RevocableBody, RevocablePieces
+from api.auth.rate_limits import EXEMPT_USER_AGENT, Use, enforce, make_limit_headers, pick_tighter
+from api.auth.revocable import RevocableBody, RevocableChunks
 from api.dispatch.call import Call, Services
 from api.dispatch.handling import decide
 from api.dispatch.idempotency import REPLAYED, KeyedWrite, is_keyed
@@ -32,14 +32,14 @@ from api.http.request import Request
 from api.http.responses import Raw, Reply, Response, Stream, encode_response, make_reply
 from api.http.sliding_window import Budget
 from api.resources import etags, listing
-from api.resources.names import Names
+from api.resources.names import NameResolver
 from api.resources.route import Route
 from api.resources.subject import Subject
 from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.model.expansion import limit_request
 from consensus.model.namespace import NAME_PATTERN
-from consensus.rights.access import SEE_ENV, Access, Need
-from consensus.rights.reach import EVERYWHERE, Reach
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
+from consensus.rights.reach import EVERYWHERE, NamespaceScope
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace
 
@@ -81,7 +81,7 @@ class Dispatcher(Struct, frozen=True):
         caller.budget = self.services.limits.move_to_client_budget(caller.address, use, now_s, cost=cost)
         enforce(caller.budget, use, "address")
 
-    def require_fit(self) -> None:
+    def require_usable_state(self) -> None:
         """Raise `Unavailable` while this node's state must not be used to serve requests."""
         reason = self.services.deps.cluster.unfit
         if reason is not None:
@@ -124,7 +124,7 @@ class Dispatcher(Struct, frozen=True):
             await self.services.catch_up.prepare_leaderless()
             return
         with self._explain_quorum_loss():
-            self.require_fit()
+            self.require_usable_state()
             # A request without credentials gets 401 in any state.
             if route.access is Access.PUBLIC or request.headers.get("authorization"):
                 await self.services.catch_up.prepare_write(partial(is_exempt, self.services, route, request, address))
@@ -168,24 +168,24 @@ class Dispatcher(Struct, frozen=True):
         pieces: AsyncIterator[bytes] | None = None
         has_key = is_keyed(route, request.headers, self.services.deps.replica.state)
         if route.access is not Access.PUBLIC:
-            self.require_fit()
+            self.require_usable_state()
             authorization = request.headers.get("authorization")
             identity = await self.services.authenticator.identify(authorization, address)
             authorise_request(identity, route.name)
             if route.counted:
-                is_watching = route.reads and request.headers.get("user-agent") == FREE_READER
+                is_watching = route.reads and request.headers.get("user-agent") == EXEMPT_USER_AGENT
                 if is_watching:
                     self.admit_client(caller, "reads")
                 cost = 0 if route.probe or free or is_watching else 1
                 self.charge(caller, identity, "reads" if route.reads else "writes", cost=cost)
-            names = Names(identity, route.need, namespace or query.text(NAMESPACE.name))
-            still_allowed = self.services.authenticator.watch(identity, bearer(authorization), route.need)
+            names = NameResolver(identity, route.need, namespace or query.text(NAMESPACE.name))
+            still_allowed = self.services.authenticator.watch(identity, parse_bearer(authorization), route.need)
             if not has_key:
                 path, reach = await self._authorise(
                     names, route, still_allowed, path=path, target=target, address=address
                 )
             if route.upload:
-                pieces = RevocablePieces(request.body, identity, self.services.deps.replica)
+                pieces = RevocableChunks(request.body, identity, self.services.deps.replica)
         call = Call(
             services=self.services,
             route=route,
@@ -217,7 +217,7 @@ class Dispatcher(Struct, frozen=True):
         except (Conflict, InvalidRequest, NotFound):
             # Retry on a newer state, since the query may also name rows, and a row's children, such as a job's runs,
             # may be newer than the row.
-            if not route.reads or identity is None or _lacks(state, route.place, path):
+            if not route.reads or identity is None or _is_row_missing(state, route.place, path):
                 raise
             if await self.services.catch_up.find_newer(state) is None:
                 raise
@@ -225,14 +225,14 @@ class Dispatcher(Struct, frozen=True):
 
     async def _authorise(
         self,
-        names: Names,
+        names: NameResolver,
         route: Route[Call],
         still_allowed: Callable[[], bool],
         *,
         path: Mapping[str, str],
         target: str,
         address: str,
-    ) -> tuple[Mapping[str, str], Reach]:
+    ) -> tuple[Mapping[str, str], NamespaceScope]:
         """Authorise a request like `authorise`, but catch up with the leader before rejecting a read.
 
         Raises `_AccessChanged` if the client's permissions are different after catching up.
@@ -241,7 +241,7 @@ class Dispatcher(Struct, frozen=True):
             state = self.services.deps.replica.state
             with suppress(InvalidRequest, NotFound, PermissionDenied):
                 keys, reach = _check_permission(state, names, route, path)
-                if not _lacks(state, route.place, keys):
+                if not _is_row_missing(state, route.place, keys):
                     return keys, reach
             if await self.services.catch_up.find_newer(state) is not None and not still_allowed():
                 raise _AccessChanged
@@ -278,7 +278,7 @@ class Dispatcher(Struct, frozen=True):
             response = await run_handler(call)
             return response if call.route.listing is None else _add_warnings(response, call.warnings)
         answers, state = self.services.answers, call.deps.cluster.add_observations(call.state)
-        key = (call.target, call.reach, call.identity.reach(SEE_ENV), *call.path.values(), *call.query.values.items())
+        key = (call.target, call.reach, call.identity.reach(VIEW_ENV), *call.path.values(), *call.query.values.items())
         known = answers.find(key, state)
         if known is None:
             made = await run_handler(call)
@@ -324,7 +324,7 @@ class _Operation(Protocol):
     @property
     def path(self) -> str: ...
     @property
-    def need(self) -> Need: ...
+    def need(self) -> RequiredPermission: ...
     @property
     def place(self) -> Subject | None: ...
     @property
@@ -356,13 +356,13 @@ def format_target(path: str, namespace: str | None) -> str:
     return path if namespace is None else f"{path}?{NAMESPACE.name}={namespace}"
 
 
-def _lacks(state: State, place: Subject | None, path: Mapping[str, str]) -> bool:
+def _is_row_missing(state: State, place: Subject | None, path: Mapping[str, str]) -> bool:
     return place is not None and path[place.variable] not in getattr(state, place.table)
 
 
 def authorise(
-    services: Services, names: Names, route: _Operation, *, path: Mapping[str, str], target: str, address: str
-) -> tuple[Mapping[str, str], Reach]:
+    services: Services, names: NameResolver, route: _Operation, *, path: Mapping[str, str], target: str, address: str
+) -> tuple[Mapping[str, str], NamespaceScope]:
     """Resolve the names in `path` to row keys, and check the client's permission.
 
     Returns the resolved path variables, and the namespaces in which the client may perform the operation.
@@ -378,13 +378,15 @@ def authorise(
         return _check_permission(services.deps.replica.state, names, route, path)
 
 
-def authorise_call(call: Call, names: Names, path: Mapping[str, str]) -> None:
+def authorise_call(call: Call, names: NameResolver, path: Mapping[str, str]) -> None:
     """Authorise `call` against its own state like `authorise`, and set its resolved path and permitted namespaces."""
     with _audit_refusals(call.services, names, call.route, target=call.target, address=call.address):
         call.path, call.reach = _check_permission(call.committed_state, names, call.route, path)
 
 
-def make_keyed_write(call: Call, names: Names, handle: Callable[[], Awaitable[Response | Raw | Stream]]) -> KeyedWrite:
+def make_keyed_write(
+    call: Call, names: NameResolver, handle: Callable[[], Awaitable[Response | Raw | Stream]]
+) -> KeyedWrite:
     """Build the idempotent write for a call whose path is not resolved yet.
 
     Raises `PermissionDenied` if the user may not perform the operation in any namespace.
@@ -396,15 +398,15 @@ def make_keyed_write(call: Call, names: Names, handle: Callable[[], Awaitable[Re
 
 
 def _check_permission(
-    state: State, names: Names, route: _Operation, path: Mapping[str, str]
-) -> tuple[Mapping[str, str], Reach]:
+    state: State, names: NameResolver, route: _Operation, path: Mapping[str, str]
+) -> tuple[Mapping[str, str], NamespaceScope]:
     """Do the same as `authorise`, but without writing to the audit log."""
     place, identity = route.place, names.identity
     identity.require_enrolled(route.name)
     reach = identity.authorise(route.need)
     keys = names.keys(state, route.path, path, place)
     if place is None:
-        return keys, reach & Reach(frozenset({names.namespace})) if route.sifted and names.namespace else reach
+        return keys, reach & NamespaceScope(frozenset({names.namespace})) if route.sifted and names.namespace else reach
     key = keys[place.variable]
     if key not in getattr(state, place.table):
         return keys, reach
@@ -418,7 +420,7 @@ def _check_permission(
 
 @contextmanager
 def _audit_refusals(
-    services: Services, names: Names, route: _Operation, *, target: str, address: str
+    services: Services, names: NameResolver, route: _Operation, *, target: str, address: str
 ) -> Iterator[None]:
     """Record in the audit log any authorisation failure raised in the block.
 
@@ -428,7 +430,7 @@ def _audit_refusals(
         yield
     except (PermissionDenied, NotFound) as error:
         if isinstance(error, PermissionDenied) or route.need.access is not Access.VIEW:
-            services.journal.note_request(
+            services.journal.record_request(
                 names.identity,
                 address=address,
                 action=route.name,
@@ -483,7 +485,7 @@ async def render(answer: Response | Raw | Stream, call: Call) -> Reply:
         if etags.matches(call.headers.get("if-none-match"), tag):
             return Reply(304, {"ETag": tag}, b"")
         added["ETag"] = tag
-    if len(body) >= compression.LEAST_BYTES:
+    if len(body) >= compression.MIN_BYTES:
         added["Vary"] = "Accept-Encoding"
         coding = compression.choose(call.headers.get("accept-encoding"))
         if coding is not None:

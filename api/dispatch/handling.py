@@ -36,7 +36,7 @@ async def decide(call: Call) -> Response | Raw | Stream:
         await trio.sleep(random.uniform(0, backoff_s))
         backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
         # A lost response is rebuilt in one run, which must draw the same random values as this one.
-        with repeatable.restart(), nullcontext() if call.route.body is None else limit_request():
+        with repeatable.restart_sequence(), nullcontext() if call.route.body is None else limit_request():
             result = await _run_once(call)
     await call.confirm()
     return result

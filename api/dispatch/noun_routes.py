@@ -1,4 +1,4 @@
-"""Builds the generic API routes that list the objects of a resource type (a `Noun`) and get a single object.
+"""Builds the generic API routes that list the objects of a resource type (a `ResourceType`) and get a single object.
 
 The routes require the resource type's permission, as its GraphQL fields do. `operation` is the OpenAPI operation id,
 such as ``apps.list_apps``, from which the generated clients name their methods.
@@ -15,9 +15,9 @@ from msgspec import Struct
 from api.dispatch.call import Call
 from api.http.errors import NotFound
 from api.http.responses import Response
-from api.resources.listing import Request
+from api.resources.listing import ListRequest
 from api.resources.mirror_survey import LIST_TIMEOUT_S
-from api.resources.noun import Noun, ReadContext
+from api.resources.noun import ReadContext, ResourceType
 from api.resources.ordered_keys import OrderedKeys
 from api.resources.route import Route
 from api.resources.subject import Subject
@@ -27,7 +27,9 @@ from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace, list_keys_by_name
 
 
-def make_list_route(noun: Noun, path: str, operation: str, description: str, *, of_state: bool = False) -> Route[Call]:
+def make_list_route(
+    noun: ResourceType, path: str, operation: str, description: str, *, of_state: bool = False
+) -> Route[Call]:
     """Build the route that lists a resource type's objects, with filtering and pagination."""
 
     async def list_rows(call: Call) -> Response:
@@ -40,7 +42,7 @@ def make_list_route(noun: Noun, path: str, operation: str, description: str, *, 
     return _make_route(noun, list_rows, operation, description, path=path, listing=noun.listing, of_state=of_state)
 
 
-async def list_page(call: Call, noun: Noun, context: ReadContext, show: Callable[[str], Struct]) -> Response:
+async def list_page(call: Call, noun: ResourceType, context: ReadContext, show: Callable[[str], Struct]) -> Response:
     """Return the page of a resource type's list that the query selects. `show` converts a key to a list item.
 
     Rows outside the page are converted only if the query sorts, or filters on something other than the namespace.
@@ -62,7 +64,7 @@ async def list_page(call: Call, noun: Noun, context: ReadContext, show: Callable
 
 
 def _find_candidates(
-    state: State, noun: Noun, request: Request, namespaces: frozenset[str] | None
+    state: State, noun: ResourceType, request: ListRequest, namespaces: frozenset[str] | None
 ) -> Iterable[str] | None:
     """Use an index to return a superset of the keys that pass the filters, or None if no filter has an index."""
     for name in request.list_expected("name") if noun.table in NAMED_TABLES else ():
@@ -78,7 +80,7 @@ def _find_candidates(
 
 
 def make_detail_route(
-    noun: Noun, path: str, subject: Subject, operation: str, description: str, *, of_state: bool = False
+    noun: ResourceType, path: str, subject: Subject, operation: str, description: str, *, of_state: bool = False
 ) -> Route[Call]:
     """Build the route that returns the details of the object named in the path, or raises `NotFound`."""
 
@@ -95,7 +97,7 @@ def make_detail_route(
 
 
 def _make_route(
-    noun: Noun, handler: Callable[[Call], Awaitable[Response]], operation: str, description: str, **more: Any
+    noun: ResourceType, handler: Callable[[Call], Awaitable[Response]], operation: str, description: str, **more: Any
 ) -> Route[Call]:
     # The OpenAPI document and the clients are generated from these attributes of handlers.
     module, _, handler.__name__ = operation.partition(".")

@@ -69,5 +69,5 @@ class OwnTerm:
             self._stands = None
             await self.confirm()
         else:
-            self._catch_up.note_confirmation()
+            self._catch_up.record_confirmation()
         return committed

@@ -16,7 +16,7 @@ from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun, ReadContext
+from api.resources.noun import ReadContext, ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from consensus.commands import AnyCommand
@@ -26,8 +26,8 @@ from consensus.store.tables import get_row_table
 R = TypeVar("R", bound=Struct)
 
 
-class PlainNoun(Noun, frozen=True, kw_only=True):
-    """A resource type with the CRUD routes of `make_plain_routes`, and a CLI command group that calls them.
+class CrudResource(ResourceType, frozen=True, kw_only=True):
+    """A resource type with the CRUD routes of `make_crud_routes`, and a CLI command group that calls them.
 
     Attributes:
         row: the type of the stored rows, and of the request body that creates one.
@@ -70,7 +70,7 @@ class PlainNoun(Noun, frozen=True, kw_only=True):
         return f"{'an' if self.words[0] in 'aeiou' else 'a'} {self.words}"
 
 
-def declare_plain_noun(
+def declare_crud_resource(
     row: type[R],
     *,
     about: str,
@@ -79,7 +79,7 @@ def declare_plain_noun(
     path: str = "",
     listing: Listing | None = None,
     item: Callable[[ReadContext, R], Any] = lambda context, row: row,
-) -> PlainNoun:
+) -> CrudResource:
     """Declare a CRUD resource type for rows of type `row`.
 
     `item` converts a row for clients; by default they get the row itself. `plural` defaults to the table's name.
@@ -87,7 +87,7 @@ def declare_plain_noun(
     table = get_row_table(row).name
     plural = plural or table
     resource = plural.replace("_", "-")
-    return PlainNoun(
+    return CrudResource(
         name=row.__name__,
         plural=plural,
         permission=f"{resource}:read",
@@ -110,8 +110,8 @@ def declare_plain_noun(
     )
 
 
-def make_plain_routes(
-    noun: PlainNoun,
+def make_crud_routes(
+    noun: CrudResource,
     creation: Callable[[Any], AnyCommand],
     replacement: Callable[[Any], AnyCommand],
     deletion: Callable[[str], AnyCommand],

@@ -15,15 +15,15 @@ from api.deps import Deps
 from api.dispatch.call import Call
 from api.http.errors import Conflict, PermissionDenied, Unavailable
 from api.http.responses import Raw
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 from consensus.rights.grants import Grant
-from consensus.rights.reach import EVERYWHERE, Reach
+from consensus.rights.reach import EVERYWHERE, NamespaceScope
 from consensus.store.tables import find_namespace
 
 OTHER_REQUEST = "the Idempotency-Key was used for another request"
 _ISSUE_CREDENTIALS = ("/auth/", "/cluster/token", "/cluster/join-tokens", "/batch")
 """Path prefixes of routes whose responses may contain credentials, which could outlive the retry's own credentials."""
-_MANAGE_TENANT = Need(Access.ADMIN, "apps:update")
+_MANAGE_TENANT = RequiredPermission(Access.ADMIN, "apps:update")
 
 
 class RequestContext(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -108,15 +108,15 @@ def _has_credentials(call: Call, first: RequestContext) -> bool:
     return is_same_session or identity.credentials_version == first.credentials_version
 
 
-def _find_lost_permission(call: Call, first: RequestContext) -> Need | None:
+def _find_lost_permission(call: Call, first: RequestContext) -> RequiredPermission | None:
     """Return a permission that the first request had and this one lacks, or None.
 
     All permissions are compared, because the handler may have checked any of them and a replay does not run it.
     """
     if call.identity.grants == first.grants:
         return None
-    scope = EVERYWHERE if first.namespace is None else Reach(frozenset({first.namespace}))
-    for need in (call.route.need, *call.services.table.needs, SEE_ENV, _MANAGE_TENANT):
+    scope = EVERYWHERE if first.namespace is None else NamespaceScope(frozenset({first.namespace}))
+    for need in (call.route.need, *call.services.table.needs, VIEW_ENV, _MANAGE_TENANT):
         before = reduce(and_, (grant.reach(need) for grant in first.grants), scope)
         now = reduce(and_, (grant.reach(need) for grant in call.identity.grants))
         if not now.includes(before):

@@ -37,7 +37,7 @@ from api.http.responses import JSON, Reply, encode, make_error_reply
 
 MAX_REQUESTS = 100
 _UNREADABLE = 1003
-_PASSED_ON = ("if-none-match", "if-match", "idempotency-key", "accept")
+_FORWARDED_HEADERS = ("if-none-match", "if-match", "idempotency-key", "accept")
 
 
 class Greeting(Struct, frozen=True, kw_only=True):
@@ -74,7 +74,7 @@ class _Message(Struct, frozen=True):
 _messages = msgspec.json.Decoder(_Message)
 
 
-class Conversation:
+class RequestSocketSession:
     """Serves the requests on one client's WebSocket. The server cancels `run` when the client disconnects."""
 
     def __init__(
@@ -120,7 +120,7 @@ class Conversation:
             nursery.start_soon(watch)
             try:
                 while True:
-                    self._take(await self._socket.receive(), nursery)
+                    self._handle_message(await self._socket.receive(), nursery)
             except (msgspec.MsgspecError, InvalidRequest) as error:
                 await end(CloseReason(_UNREADABLE, str(error)[:100]))
         await self._socket.close(reason.code, reason.reason)
@@ -163,7 +163,7 @@ class Conversation:
             stale=is_cut_off(deps.cluster),
         )
 
-    def _take(self, data: str | bytes, nursery: trio.Nursery) -> None:
+    def _handle_message(self, data: str | bytes, nursery: trio.Nursery) -> None:
         message = _messages.decode(data)
         if message.cancel:
             if message.id in self._running:
@@ -206,7 +206,7 @@ class Conversation:
 
     def _request(self, message: _Message, path: str, query: str) -> Request:
         body = b"" if message.body is None else encode(message.body)
-        passed_on = {name: value for name, value in message.headers.items() if name in _PASSED_ON}
+        passed_on = {name: value for name, value in message.headers.items() if name in _FORWARDED_HEADERS}
         headers = {**passed_on, "authorization": self._authorization, "content-type": JSON}
         scope = {
             **self._scope,

@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Any, cast
 from msgspec import Struct
 
 from api.admission.pipeline_runs import authorise_request
-from api.auth.authenticator import bearer
+from api.auth.authenticator import parse_bearer
 from api.auth.identity import Identity
-from api.auth.rate_limits import FREE_READER
+from api.auth.rate_limits import EXEMPT_USER_AGENT
 from api.dispatch.call import Services
 from api.dispatch.dispatcher import Caller, Dispatcher, authorise
 from api.http.hypercorn_fixes.early_answers import SEND_RAW
 from api.http.parameter import NAMESPACE, Parameter
 from api.http.query import Query
-from api.resources.names import Names
+from api.resources.names import NameResolver
 from api.resources.subject import Subject
-from consensus.rights.access import Access, Need
-from consensus.rights.reach import Reach
+from consensus.rights.access import Access, RequiredPermission
+from consensus.rights.reach import NamespaceScope
 
 if TYPE_CHECKING:
     from quart.wrappers import Websocket
@@ -44,7 +44,7 @@ class SocketCall(Struct, frozen=True, kw_only=True):
     query: Query
     headers: Mapping[str, str]
     identity: Identity
-    reach: Reach
+    reach: NamespaceScope
     address: str
     still_allowed: Callable[[], bool]
 
@@ -79,8 +79,8 @@ class SocketRoute(Struct, frozen=True, kw_only=True):
         return f"WS {self.path}"
 
     @property
-    def need(self) -> Need:
-        return Need(self.access, self.permission)
+    def need(self) -> RequiredPermission:
+        return RequiredPermission(self.access, self.permission)
 
     @property
     def rule(self) -> str:
@@ -93,25 +93,25 @@ async def serve_socket(
     """Authenticate and authorise a WebSocket, and run the handler of `route`. Raises ApiError."""
     services = dispatcher.services
     address = caller.address
-    dispatcher.require_fit()
+    dispatcher.require_usable_state()
     await services.catch_up.prepare_leaderless()
     query = Query(websocket.args.items(multi=True))
     query.refuse_unknown((*route.parameters, NAMESPACE, TOKEN))
     authorization = websocket.headers.get("Authorization")
-    token = query.text("token") or bearer(authorization)
+    token = query.text("token") or parse_bearer(authorization)
     if token is not None:
         identity = await services.authenticator.identify_bearer(token)
     else:
         identity = await services.authenticator.identify(authorization, address)
     authorise_request(identity, route.name)
-    if websocket.headers.get("User-Agent") == FREE_READER:
+    if websocket.headers.get("User-Agent") == EXEMPT_USER_AGENT:
         # `port-forward` opens a WebSocket for each connection.
         dispatcher.admit_client(caller, "WebSockets")
     else:
         dispatcher.charge(caller, identity, "WebSockets")
     # The audit log gets the path without the query, which may contain the token.
     target = websocket.path.removeprefix("/api")
-    names = Names(identity, route.need, query.text(NAMESPACE.name))
+    names = NameResolver(identity, route.need, query.text(NAMESPACE.name))
     variables, reach = authorise(services, names, route, path=path, target=target, address=address)
     headers = {name.lower(): value for name, value in websocket.headers.items()}
     await route.handler(

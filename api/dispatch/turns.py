@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from api.dispatch.call import Call
 from api.http.errors import Conflict
 from consensus.model.operation import Activity, Step
-from consensus.replica.turns import TurnRefused, make_operation, taking_turn
+from consensus.replica.turns import TurnRefused, hold_operation_lock, make_operation
 
 
 @asynccontextmanager
-async def taking_volume(
+async def lock_volume(
     call: Call,
     volume: str,
     node_id: str,
@@ -39,7 +39,7 @@ async def taking_volume(
     row = row if replaces else replace(row, volume="")
     defer = partial(call.services.background.start, title)
     try:
-        async with taking_turn(call.deps.replica, call.deps.proposer, row, defer):
+        async with hold_operation_lock(call.deps.replica, call.deps.proposer, row, defer):
             yield
     except TurnRefused as error:
         raise Conflict(str(error)) from None

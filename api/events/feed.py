@@ -12,21 +12,21 @@ import trio
 from msgspec import Struct
 
 from api.http.errors import InvalidRequest
-from api.resources.names import Selector
+from api.resources.names import FilterNameResolver
 from consensus.model.event import Event, EventType
 from consensus.model.namespace import short
 from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS
 from consensus.replica.events import Gap
 from consensus.replica.follow import format_event_id, resume_position
 from consensus.replica.state_machine import StateMachine
-from consensus.rights.reach import Reach
+from consensus.rights.reach import NamespaceScope
 from consensus.store.state import State
 from consensus.store.tables import TABLES
 
 GAP = "gap"
 _SSE_NAMES = {kind: kind.value.replace("_", ".", 1) for kind in EventType}
 _KINDS = frozenset(table.kind for table in TABLES.values() if table.kind)
-_NAMED: Mapping[str, tuple[str, ...]] = {
+_NAMED_RESOURCE_TABLES: Mapping[str, tuple[str, ...]] = {
     TABLES[name].kind: WORKLOADS if name in WORKLOADS else (name,) for name in sorted(NAMED_TABLES)
 }
 """The resource kinds that have names, with the tables in which a name is unique. Other resources have IDs."""
@@ -57,12 +57,12 @@ class Filter(Struct, frozen=True):
             ``app/*/web`` for every namespace.
     """
 
-    reach: Reach
+    reach: NamespaceScope
     types: frozenset[str] = frozenset()
     resources: frozenset[str] = frozenset()
 
     @classmethod
-    def of(cls, state: State, reach: Reach, types: Iterable[str], resources: Iterable[str]) -> Filter:
+    def of(cls, state: State, reach: NamespaceScope, types: Iterable[str], resources: Iterable[str]) -> Filter:
         """Build a filter from a client's query parameters.
 
         Args:
@@ -79,7 +79,7 @@ class Filter(Struct, frozen=True):
             raise InvalidRequest(
                 f"parameter 'types': unknown event type {name!r}; there are: {', '.join(sorted(known))}"
             )
-        selector = Selector(state, reach)
+        selector = FilterNameResolver(state, reach)
         return cls(reach, frozenset(chosen), frozenset(one for name in resources for one in _wanted(selector, name)))
 
     def passes(self, event: Event) -> bool:
@@ -91,7 +91,7 @@ class Filter(Struct, frozen=True):
             return True
         for resource in event.resources:
             kind, _, name = resource.partition("/")
-            if kind in _NAMED:
+            if kind in _NAMED_RESOURCE_TABLES:
                 name = short(name)
                 spellings: tuple[str, ...] = (
                     kind,
@@ -106,18 +106,18 @@ class Filter(Struct, frozen=True):
         return False
 
 
-def _wanted(selector: Selector, resource: str) -> Iterator[str]:
+def _wanted(selector: FilterNameResolver, resource: str) -> Iterator[str]:
     """Yield every `Filter.resources` entry that `resource` may mean: a kind, an ID, or a name of any kind."""
     resource = resource.replace(":", "/", 1)
     yield resource
     kind, slash, reference = resource.partition("/")
     kind = kind if kind in _KINDS else kind.removesuffix("s")
     if not slash or kind not in _KINDS:
-        kinds, reference = tuple(_NAMED), resource
+        kinds, reference = tuple(_NAMED_RESOURCE_TABLES), resource
     else:
-        kinds = (kind,) if kind in _NAMED else ()
+        kinds = (kind,) if kind in _NAMED_RESOURCE_TABLES else ()
     for named in kinds:
-        namespace, name = selector.select(_NAMED[named], reference)
+        namespace, name = selector.select(_NAMED_RESOURCE_TABLES[named], reference)
         yield f"{named}/{namespace or _ANY}/{name}"
 
 
@@ -191,11 +191,11 @@ class Feed:
 
 async def remembered(fsm: StateMachine, wanted: Filter, *, since: str | None, limit: int) -> list[EventItem]:
     """Return the newest `limit` stored events, or the first `limit` after `since`. Raises InvalidRequest."""
-    events = await all_remembered(fsm, wanted, since=since)
+    events = await list_all_stored_events(fsm, wanted, since=since)
     return events[:limit] if since is not None else events[-limit:]
 
 
-async def all_remembered(fsm: StateMachine, wanted: Filter, *, since: str | None) -> list[EventItem]:
+async def list_all_stored_events(fsm: StateMachine, wanted: Filter, *, since: str | None) -> list[EventItem]:
     """Return all matching events that the node still stores, oldest first. Raises InvalidRequest."""
     feed = Feed(fsm, since=since, wanted=wanted, remembered=since is None)
     events: list[EventItem] = []

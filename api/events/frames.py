@@ -12,7 +12,7 @@ from api.events.feed import EventItem
 from api.http.responses import encode
 from consensus.model.event import Event, EventPosition
 
-REMEMBERED_BYTES = 4 * 1024 * 1024
+MAX_CACHE_BYTES = 4 * 1024 * 1024
 WRITE_BYTES = 64 * 1024
 _TEXT_WHOLE = 0x81
 _MAX_SHORT, _MAX_MEDIUM = 125, 0xFFFF
@@ -28,7 +28,7 @@ def text_frame(payload: bytes) -> bytes:
     return bytes((_TEXT_WHOLE, 127)) + size.to_bytes(8, "big") + payload
 
 
-def writes(frames: Iterable[bytes]) -> Iterator[bytes]:
+def batch_frames(frames: Iterable[bytes]) -> Iterator[bytes]:
     """Join frames into chunks of about `WRITE_BYTES`, for few writes but little buffering for a slow client."""
     waiting: list[bytes] = []
     size = 0
@@ -42,8 +42,8 @@ def writes(frames: Iterable[bytes]) -> Iterator[bytes]:
         yield b"".join(waiting)
 
 
-class Frames:
-    """A cache of encoded events. The oldest entries are evicted once it exceeds `REMEMBERED_BYTES`."""
+class FrameCache:
+    """A cache of encoded events. The oldest entries are evicted once it exceeds `MAX_CACHE_BYTES`."""
 
     def __init__(self) -> None:
         self._frames: dict[EventPosition, bytes] = {}
@@ -54,6 +54,6 @@ class Frames:
         if frame is None:
             frame = self._frames[event.position] = text_frame(encode(convert(event)))
             self._size += len(frame)
-            while self._size > REMEMBERED_BYTES and len(self._frames) > 1:
+            while self._size > MAX_CACHE_BYTES and len(self._frames) > 1:
                 self._size -= len(self._frames.pop(next(iter(self._frames))))
         return frame

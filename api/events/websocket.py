@@ -15,8 +15,8 @@ from msgspec import Struct
 
 from api.deps import ClusterView
 from api.events.feed import EventItem, Feed
-from api.events.frames import Frames, writes
-from api.http.closing import Closing
+from api.events.frames import FrameCache, batch_frames
+from api.http.closing import ShutdownSignal
 from api.http.liveness import compute_next_check_s, is_cut_off
 from api.http.responses import encode
 from consensus.model.event import Event
@@ -47,12 +47,12 @@ NO_LEADER = CloseReason(4503, "this node has no leader; resume at another node")
 async def run(
     socket: Socket,
     feed: Feed,
-    closing: Closing,
+    closing: ShutdownSignal,
     cluster: ClusterView,
     *,
     heartbeat_s: float,
     still_allowed: Callable[[], bool],
-    frames: Frames | None = None,
+    frames: FrameCache | None = None,
     send_raw: SendRaw | None = None,
 ) -> None:
     """Send events until the server stops or loses its leader, or the client is too slow or no longer authorized.
@@ -78,17 +78,17 @@ async def _discard_incoming(socket: Socket) -> None:
 class _Sender:
     """Sends events as shared pre-encoded frames if the server supports that, and otherwise as single messages."""
 
-    def __init__(self, socket: Socket, feed: Feed, frames: Frames | None, send_raw: SendRaw | None) -> None:
+    def __init__(self, socket: Socket, feed: Feed, frames: FrameCache | None, send_raw: SendRaw | None) -> None:
         self._socket = socket
         self._feed = feed
         self._frames = frames
         self._send_raw = send_raw
 
-    async def send(self, ready: list[Event] | EventItem, closing: Closing) -> None:
+    async def send(self, ready: list[Event] | EventItem, closing: ShutdownSignal) -> None:
         """Send the events, stopping early if the server shuts down."""
         if self._frames is not None and self._send_raw is not None and not isinstance(ready, EventItem):
             frames, convert = self._frames, self._feed.item
-            for data in writes(frames.of(event, convert) for event in ready):
+            for data in batch_frames(frames.of(event, convert) for event in ready):
                 await self._send_raw(data)
                 if closing.closed:
                     return
@@ -102,7 +102,7 @@ class _Sender:
 async def _send(
     sender: _Sender,
     feed: Feed,
-    closing: Closing,
+    closing: ShutdownSignal,
     cluster: ClusterView,
     heartbeat_s: float,
     still_allowed: Callable[[], bool],

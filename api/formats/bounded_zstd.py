@@ -9,7 +9,7 @@ import zstandard
 
 from consensus.model.expansion import MAX_BYTES, Allowance
 
-_PIECE_BYTES = 64 * 1024
+_CHUNK_BYTES = 64 * 1024
 
 
 def decompress(data: bytes) -> bytearray:
@@ -17,7 +17,7 @@ def decompress(data: bytes) -> bytearray:
     # Allow twice the usual limit, since a Helm revision holds both the rendered objects and the values.
     allowance, plain = Allowance("compressed records", max_bytes=2 * MAX_BYTES), bytearray()
     reader = zstandard.ZstdDecompressor().stream_reader(data)
-    while piece := reader.read(_PIECE_BYTES):
+    while piece := reader.read(_CHUNK_BYTES):
         allowance.spend(size=len(piece))
         plain += piece
     return plain

@@ -18,11 +18,11 @@ from msgspec import Meta, Struct
 
 from api.formats.push_hooks import unwrap_form
 from consensus.model.pipeline_run import is_commit_id
-from consensus.model.preview import MOST_NUMBER, PullRequest
+from consensus.model.preview import MAX_PULL_REQUEST_NUMBER, PullRequest
 
-_Number = Annotated[int, Meta(ge=1, le=MOST_NUMBER)]
-_LONGEST_TITLE = 200
-_LONGEST_BRANCH = 255
+_Number = Annotated[int, Meta(ge=1, le=MAX_PULL_REQUEST_NUMBER)]
+_MAX_TITLE_LENGTH = 200
+_MAX_BRANCH_LENGTH = 255
 _GITLAB_STATES: Mapping[str, Literal["open", "closed", "merged"]] = {
     "opened": "open",
     "closed": "closed",
@@ -121,9 +121,9 @@ def _read_github(given: _PullRequest) -> PullRequest:
     return PullRequest(
         number=given.number,
         state="merged" if given.merged_at else given.state,
-        title=given.title[:_LONGEST_TITLE],
-        branch=head.ref[:_LONGEST_BRANCH],
-        target=base.ref[:_LONGEST_BRANCH],
+        title=given.title[:_MAX_TITLE_LENGTH],
+        branch=head.ref[:_MAX_BRANCH_LENGTH],
+        target=base.ref[:_MAX_BRANCH_LENGTH],
         commit=head.sha,
         is_fork=head.repo is None or head.repo != base.repo or head.label == "",
         changed_at_s=max(_parse_time(field, text) for field, text in times.items() if text is not None),
@@ -136,9 +136,9 @@ def _read_gitlab(given: _MergeRequest) -> PullRequest | None:
     return PullRequest(
         number=given.iid,
         state=_GITLAB_STATES[given.state],
-        title=given.title[:_LONGEST_TITLE],
-        branch=given.source_branch[:_LONGEST_BRANCH],
-        target=given.target_branch[:_LONGEST_BRANCH],
+        title=given.title[:_MAX_TITLE_LENGTH],
+        branch=given.source_branch[:_MAX_BRANCH_LENGTH],
+        target=given.target_branch[:_MAX_BRANCH_LENGTH],
         commit="" if given.last_commit is None else given.last_commit.id,
         is_fork=given.source_project_id != given.target_project_id,
         changed_at_s=_parse_time("updated_at", given.updated_at),

@@ -29,15 +29,15 @@ _DELIVERIES = (
     "webhook-id",
     "x-gitlab-event-uuid",
 )
-_LONGEST_ID = 200
-_LONGEST_TIME = 12
+_MAX_ID_LENGTH = 200
+_MAX_TIMESTAMP_LENGTH = 12
 _TOLERANCE_S = 300.0
 """Maximum age of a request with a signed timestamp, as the Standard Webhooks specification recommends."""
-MOST_BYTES = 25 * 1000 * 1000
+MAX_PAYLOAD_BYTES = 25 * 1000 * 1000
 """Maximum payload size. GitHub sends nothing larger."""
 _BRANCH, _TAG = "refs/heads/", "refs/tags/"
-_MOST_COMMITS = 2048
-_MOST_FILES = 3000
+_MAX_COMMITS = 2048
+_MAX_FILES = 3000
 """GitHub silently omits commits and files beyond these limits."""
 
 
@@ -79,10 +79,10 @@ class _Payload(Struct, frozen=True):
         """Return the files that the pushed commits change, or None if the payload's list may be incomplete."""
         commits = self.commits or []
         total = self.total_commits or self.total_commits_count or len(commits)
-        if not commits or total > len(commits) or len(commits) >= _MOST_COMMITS or self.forced:
+        if not commits or total > len(commits) or len(commits) >= _MAX_COMMITS or self.forced:
             return None
         lists = [files or [] for each in commits for files in (each.added, each.modified, each.removed)]
-        if not self.before.strip("0") or not any(lists) or any(len(files) >= _MOST_FILES for files in lists):
+        if not self.before.strip("0") or not any(lists) or any(len(files) >= _MAX_FILES for files in lists):
             return None
         return [path for files in lists for path in files]
 
@@ -110,10 +110,10 @@ class Push(Struct, frozen=True):
         """Return why this push triggers no run of `pipeline`, or "" if it does. Slow with thousands of files."""
         spec, triggers, tag = pipeline.spec, pipeline.triggers, self.commit.tag
         if triggers.tags:
-            return "" if tag and triggers.takes_tag(tag) else f"no new tag that matches {', '.join(triggers.tags)}"
+            return "" if tag and triggers.matches_tag(tag) else f"no new tag that matches {', '.join(triggers.tags)}"
         if self.branch != spec.branch:
             return f"no push to branch {spec.branch}"
-        if self.paths is not None and not triggers.concern(self.paths):
+        if self.paths is not None and not triggers.matches_changes(self.paths):
             return "no changed file matches the paths of the pipeline"
         return ""
 
@@ -123,7 +123,7 @@ def make_signing_token(secret: str) -> str:
     return f"whsec_{base64.b64encode(bytes.fromhex(secret)).decode()}"
 
 
-def is_genuine(headers: Mapping[str, str], body: bytes, secret: str, now_s: float) -> bool:
+def is_authentic(headers: Mapping[str, str], body: bytes, secret: str, now_s: float) -> bool:
     """Return whether the request proves knowledge of `secret`. `now_s` is Unix time.
 
     Only the first supported signature or token header that is present is checked.
@@ -141,7 +141,7 @@ def is_genuine(headers: Mapping[str, str], body: bytes, secret: str, now_s: floa
 
 def _has_standard_signature(headers: Mapping[str, str], body: bytes, key: bytes, now_s: float) -> bool:
     sent_at = headers.get("webhook-timestamp", "")
-    if not sent_at.isdecimal() or len(sent_at) > _LONGEST_TIME or abs(now_s - int(sent_at)) > _TOLERANCE_S:
+    if not sent_at.isdecimal() or len(sent_at) > _MAX_TIMESTAMP_LENGTH or abs(now_s - int(sent_at)) > _TOLERANCE_S:
         return False
     expected = sign_standard(key, headers.get("webhook-id", ""), sent_at, body)
     # The header has several signatures while a token is being rotated.
@@ -154,7 +154,7 @@ def _is_same(given: str, expected: str) -> bool:
 
 def get_delivery_id(headers: Mapping[str, str]) -> str:
     """Return the delivery ID, which stays the same across redeliveries, or "" if the sender gives none."""
-    return next((headers[name][:_LONGEST_ID] for name in _DELIVERIES if name in headers), "")
+    return next((headers[name][:_MAX_ID_LENGTH] for name in _DELIVERIES if name in headers), "")
 
 
 def unwrap_form(headers: Mapping[str, str], body: bytes) -> bytes:

@@ -14,7 +14,7 @@ from api.deps import Deps, MemberView
 from api.events.feed import EventItem
 from api.http.errors import ApiError, InvalidRequest, NotFound
 from api.resources.noun import ReadContext
-from api.routes.cluster import ClusterAnswer, cluster_answer
+from api.routes.cluster import ClusterAnswer, describe_cluster
 from api.routes.images import ImageItem
 from consensus.store.state import State
 from runtime.container_access import ContainerStats
@@ -89,7 +89,7 @@ class QueryContext(ReadContext):
     @cached_property
     def cluster_answer(self) -> ClusterAnswer | None:
         try:
-            return cluster_answer(self.state, self._deps)
+            return describe_cluster(self.state, self._deps)
         except NotFound:
             return None
 
@@ -97,7 +97,7 @@ class QueryContext(ReadContext):
 Info = GraphQLResolveInfo[QueryContext]
 
 
-def context_of(info: Info) -> QueryContext:
+def get_context(info: Info) -> QueryContext:
     context: QueryContext = info.context
     return context
 

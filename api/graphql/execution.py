@@ -26,17 +26,17 @@ from api.events.feed import Filter, remembered
 from api.graphql import limits
 from api.graphql.context import QueryContext
 from api.graphql.schema import schema
-from api.graphql.singletons import SEE_EVENTS
+from api.graphql.singletons import VIEW_EVENTS
 from api.http.errors import InvalidRequest, translate
 from api.resources.mirror_survey import LIST_TIMEOUT_S
-from api.routes.images import images_on
+from api.routes.images import list_node_images
 from runtime.container_access import GatewayError
 
 INLINE_COST = 200
 """Queries with a higher cost run in a worker thread, because they would block the event loop for milliseconds."""
 INLINE_BYTES = 1024 * 1024
 INLINE_VALUES = 2000
-STATS_AT_ONCE = 16
+MAX_CONCURRENT_STATS = 16
 MAX_STATS = 200
 STATS_TIMEOUT_S = 5.0
 MAX_ERRORS = 10
@@ -51,7 +51,7 @@ class Request(Struct, frozen=True):
     extensions: dict[str, Any] = field(default_factory=dict)
 
 
-class Prepared(Struct, frozen=True):
+class PreparedRequest(Struct, frozen=True):
     document: DocumentNode
     operation: OperationDefinitionNode
     request: Request
@@ -74,7 +74,7 @@ class AnswerTooLarge(GraphQLError):
     """Execution was aborted because the response exceeded a limit. This is then the result's only error."""
 
 
-def prepare(request: Request) -> Prepared:
+def prepare(request: Request) -> PreparedRequest:
     """Parse and validate a request. Raises Rejected."""
     try:
         document = parse(request.query, max_tokens=limits.MAX_TOKENS)
@@ -89,10 +89,10 @@ def prepare(request: Request) -> Prepared:
         raise Rejected([error]) from None
     except RecursionError:
         raise Rejected([GraphQLError("the query is nested too deeply")]) from None
-    return Prepared(document, operation, request, cost)
+    return PreparedRequest(document, operation, request, cost)
 
 
-async def execute(prepared: Prepared, deps: Deps, identity: Identity) -> ExecutionResult:
+async def execute(prepared: PreparedRequest, deps: Deps, identity: Identity) -> ExecutionResult:
     """Execute a query against a single State snapshot, and return its result."""
     context = QueryContext(deps, identity)
     result = await _run(prepared, context)
@@ -105,12 +105,12 @@ async def execute(prepared: Prepared, deps: Deps, identity: Identity) -> Executi
     return result
 
 
-async def execute_event(prepared: Prepared, deps: Deps, identity: Identity, event: Any) -> ExecutionResult:
+async def execute_event(prepared: PreparedRequest, deps: Deps, identity: Identity, event: Any) -> ExecutionResult:
     """Execute a subscription for one event, and return the result."""
     return await _run(prepared, QueryContext(deps, identity), root=event)
 
 
-async def _run(prepared: Prepared, context: QueryContext, *, root: Any = None) -> ExecutionResult:
+async def _run(prepared: PreparedRequest, context: QueryContext, *, root: Any = None) -> ExecutionResult:
     run = partial(
         execute_sync,
         schema(),
@@ -123,16 +123,16 @@ async def _run(prepared: Prepared, context: QueryContext, *, root: Any = None) -
     if prepared.cost <= INLINE_COST:
         # Queries are read-only, so one that turns out to be large can be restarted in a thread.
         with suppress(limits.Stopped):
-            return run(middleware=[limits.Meter(max_bytes=INLINE_BYTES, max_values=INLINE_VALUES)])
+            return run(middleware=[limits.ResponseSizeLimiter(max_bytes=INLINE_BYTES, max_values=INLINE_VALUES)])
     try:
-        return await trio.to_thread.run_sync(partial(run, middleware=[limits.Meter()]))
+        return await trio.to_thread.run_sync(partial(run, middleware=[limits.ResponseSizeLimiter()]))
     except limits.Stopped as stopped:
         return ExecutionResult(None, [AnswerTooLarge(str(stopped))])
 
 
 async def _fetch_stats(context: QueryContext, deps: Deps) -> None:
     """Fetch the requested metrics of at most `MAX_STATS` tasks. Metrics that do not arrive in time are None."""
-    limiter = trio.CapacityLimiter(STATS_AT_ONCE)
+    limiter = trio.CapacityLimiter(MAX_CONCURRENT_STATS)
 
     async def fetch(task_id: str) -> None:
         async with limiter:
@@ -155,7 +155,7 @@ async def _fetch_events(context: QueryContext, deps: Deps) -> None:
         try:
             context.events[query] = await remembered(
                 deps.replica,
-                Filter.of(context.state, context.identity.reach(SEE_EVENTS), query.types, query.resources),
+                Filter.of(context.state, context.identity.reach(VIEW_EVENTS), query.types, query.resources),
                 since=query.since,
                 limit=query.limit,
             )
@@ -166,6 +166,6 @@ async def _fetch_events(context: QueryContext, deps: Deps) -> None:
 async def _fetch_images(context: QueryContext, deps: Deps) -> None:
     for node_id in context.wanted_images:
         try:
-            context.images[node_id] = await images_on(context.state, deps.nodes, node_id)
+            context.images[node_id] = await list_node_images(context.state, deps.nodes, node_id)
         except (GatewayError, InvalidRequest) as error:
             context.images[node_id] = translate(error)

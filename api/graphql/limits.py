@@ -1,7 +1,8 @@
 """Limits on the depth and cost of a GraphQL query, computed from its text before it runs.
 
 A field costs 1. A list costs 1 plus the cost of its fields times its `limit`, which defaults to `DEFAULT_LIMIT`. The
-text does not reveal the size of other lists or of values, so `Meter` also measures the response while it is built.
+text does not reveal the size of other lists or of values, so `ResponseSizeLimiter` also measures the response while it
+is built.
 """
 
 from __future__ import annotations
@@ -26,14 +27,14 @@ from graphql import (
 )
 
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT
-from api.routes.nouns import NOUNS
-from consensus.model.expansion import MAX_ANSWER_BYTES, MAX_VALUES, Allowance, TooLarge
+from api.routes.nouns import RESOURCE_TYPES
+from consensus.model.expansion import MAX_RESPONSE_BYTES, MAX_VALUES, Allowance, TooLarge
 
 MAX_DEPTH = 10
 MAX_COST = 50_000
 MAX_TOKENS = 2000
 _VALUES_PER_FIELD = 4
-_LISTS = frozenset((*(noun.plural for noun in NOUNS), "events", "snapshots"))
+_LISTS = frozenset((*(noun.plural for noun in RESOURCE_TYPES), "events", "snapshots"))
 
 
 class Stopped(BaseException):
@@ -43,10 +44,10 @@ class Stopped(BaseException):
     """
 
 
-class Meter:
+class ResponseSizeLimiter:
     """Middleware that counts resolved fields and their values, and raises Stopped at the limit."""
 
-    def __init__(self, *, max_bytes: int = MAX_ANSWER_BYTES, max_values: int = MAX_VALUES) -> None:
+    def __init__(self, *, max_bytes: int = MAX_RESPONSE_BYTES, max_values: int = MAX_VALUES) -> None:
         self._allowance = Allowance("aliases and fragments", max_bytes=max_bytes, max_values=max_values)
 
     def resolve(
@@ -62,7 +63,7 @@ class Meter:
         return value
 
 
-class _Weigher:
+class _CostEstimator:
     def __init__(self, document: DocumentNode, variables: Mapping[str, Any]) -> None:
         self._fragments = {
             definition.name.value: definition
@@ -119,7 +120,7 @@ def check(document: DocumentNode, operation: OperationDefinitionNode, variables:
     Raises:
         GraphQLError: the operation is too deep or too expensive.
     """
-    depth, cost = _Weigher(document, variables).weigh(operation.selection_set)
+    depth, cost = _CostEstimator(document, variables).weigh(operation.selection_set)
     if depth > MAX_DEPTH:
         raise GraphQLError(f"the query is {depth} levels deep; at most {MAX_DEPTH} are allowed")
     if cost > MAX_COST:

@@ -57,14 +57,14 @@ async def graphql(call: Call) -> Raw:
 
 async def graphql_socket(call: SocketCall) -> None:
     """Run GraphQL queries and subscriptions, with the subprotocol graphql-transport-ws."""
-    from api.graphql.socket import PROTOCOL, Conversation
+    from api.graphql.socket import PROTOCOL, GraphQLSession
 
     protocols = call.headers.get("sec-websocket-protocol", "").split(",")
     if PROTOCOL not in map(str.strip, protocols):
         raise InvalidRequest(f"header Sec-WebSocket-Protocol: expected {PROTOCOL}")
     await call.socket.accept(subprotocol=PROTOCOL)
     services = call.services
-    conversation = Conversation(
+    conversation = GraphQLSession(
         call.socket, services.deps, call.identity, services.closing, still_allowed=call.still_allowed
     )
     await conversation.run()

@@ -18,23 +18,23 @@ from graphql import (
 )
 
 from api.graphql import singletons
-from api.graphql.context import Info, QueryContext, api_errors, context_of
-from api.graphql.types import Json, Long, Types
+from api.graphql.context import Info, QueryContext, api_errors, get_context
+from api.graphql.types import Json, Long, TypeRegistry
 from api.http.parameter import NAMESPACE
 from api.http.query import Query
 from api.resources import listing as lists
 from api.resources.listing import map_fields
-from api.resources.names import Names, Selector
-from api.resources.noun import Noun
+from api.resources.names import FilterNameResolver, NameResolver
+from api.resources.noun import ResourceType
 from api.routes.apps import APP
 from api.routes.backup_schedules import BACKUP_SCHEDULE
-from api.routes.config_files import CONFIG_FILE, ContentAnswer, content_of
+from api.routes.config_files import CONFIG_FILE, ContentAnswer, get_content
 from api.routes.containers import CONTAINER, StatsAnswer
 from api.routes.databases import DATABASE
 from api.routes.deployments import DEPLOYMENT
 from api.routes.jobs import JOB, RUN
 from api.routes.nodes import NODE
-from api.routes.nouns import NOUNS
+from api.routes.nouns import RESOURCE_TYPES
 from api.routes.secrets import SECRET
 from api.routes.services import SERVICE
 from api.routes.stacks import STACK
@@ -69,23 +69,23 @@ class Row:
 
     __slots__ = ("_detail", "context", "item", "key", "noun")
 
-    def __init__(self, context: QueryContext, noun: Noun, key: str, item: Any) -> None:
+    def __init__(self, context: QueryContext, noun: ResourceType, key: str, item: Any) -> None:
         self.context, self.noun, self.key, self.item = context, noun, key, item
         self._detail: Any = None
 
     def get(self, name: str) -> Any:
-        if hasattr(self.item, name) and name not in _BETTER_IN_DETAIL:
+        if hasattr(self.item, name) and name not in _DETAIL_VIEW_FIELDS:
             return getattr(self.item, name)
         if self._detail is None:
             self._detail = self.noun.details(self.context, self.key)
         return getattr(self._detail, name)
 
 
-_BETTER_IN_DETAIL = frozenset({"endpoints", "strategy"})
+_DETAIL_VIEW_FIELDS = frozenset({"endpoints", "strategy"})
 """Fields that exist in both the list view and the detail view, but are more complete in the detail view."""
 
 
-def _arguments(noun: Noun) -> dict[str, GraphQLArgument]:
+def _arguments(noun: ResourceType) -> dict[str, GraphQLArgument]:
     """Return the arguments of a list field, which are the REST filters.
 
     GraphQL names cannot contain dots, so nested fields are available only through aliases.
@@ -100,14 +100,14 @@ def _arguments(noun: Noun) -> dict[str, GraphQLArgument]:
     }
 
 
-def _rows(context: QueryContext, noun: Noun, keys: Iterable[str], arguments: dict[str, Any]) -> list[Row]:
+def _rows(context: QueryContext, noun: ResourceType, keys: Iterable[str], arguments: dict[str, Any]) -> list[Row]:
     """Filter, sort and paginate the resources in `keys` according to `arguments`. Raises GraphQLError."""
     with api_errors():
         visible = noun.filter_visible(context, keys)
         query = Query((name, str(value)) for name, value in arguments.items() if value is not None)
-        selector = Selector(context.state, context.identity.reach(noun.need), query.text(NAMESPACE.name))
+        selector = FilterNameResolver(context.state, context.identity.reach(noun.need), query.text(NAMESPACE.name))
         request = lists.read(query, noun.listing, selector)
-    if request.as_they_come:
+    if request.is_unfiltered_and_unsorted:
         chosen = request.select_page(visible)
         return [Row(context, noun, key, noun.item(context, key)) for key in chosen]
     # Items do not contain their key, so it is looked up by the item's identity after sorting.
@@ -118,7 +118,7 @@ def _rows(context: QueryContext, noun: Noun, keys: Iterable[str], arguments: dic
     return [Row(context, noun, keys_by_item[id(item)], item) for item in page]
 
 
-def _row(context: QueryContext, noun: Noun, key: str) -> Row | None:
+def _row(context: QueryContext, noun: ResourceType, key: str) -> Row | None:
     """Return the resource `key`, or None if it does not exist or the client may not see it. Raises GraphQLError."""
     with api_errors():
         context.identity.authorise(noun.need)
@@ -127,13 +127,13 @@ def _row(context: QueryContext, noun: Noun, key: str) -> Row | None:
     return Row(context, noun, key, noun.item(context, key))
 
 
-class _Builder:
+class _SchemaBuilder:
     def __init__(self) -> None:
-        self.types = Types()
+        self.types = TypeRegistry()
         self.event = singletons.event_type()
-        self.objects = {noun.name: GraphQLObjectType(noun.name, self._fields_of(noun)) for noun in NOUNS}
+        self.objects = {noun.name: GraphQLObjectType(noun.name, self._build_fields(noun)) for noun in RESOURCE_TYPES}
 
-    def _fields_of(self, noun: Noun) -> Callable[[], dict[str, GraphQLField]]:
+    def _build_fields(self, noun: ResourceType) -> Callable[[], dict[str, GraphQLField]]:
         def fields() -> dict[str, GraphQLField]:
             made = self.types.fields(noun.detail_type, resolve=lambda name: lambda row, info: row.get(name))
             for name in noun.hidden:
@@ -147,98 +147,104 @@ class _Builder:
 
         return fields
 
-    def _links(self, noun: Noun) -> dict[str, GraphQLField]:
+    def _links(self, noun: ResourceType) -> dict[str, GraphQLField]:
         """Return the fields that link a resource type to related resource types."""
         if noun is CONTAINER:
             return {
-                "app": self._one(APP, lambda state, key: [state.tasks[key].app]),
-                "node": self._one(NODE, lambda state, key: [state.tasks[key].node_id or ""]),
-                "service": self._one(SERVICE, _service_of_task),
-                "metrics": GraphQLField(self._metrics_type(), resolve=_metrics),
+                "app": self._make_single_link(APP, lambda state, key: [state.tasks[key].app]),
+                "node": self._make_single_link(NODE, lambda state, key: [state.tasks[key].node_id or ""]),
+                "service": self._make_single_link(SERVICE, _service_of_task),
+                "metrics": GraphQLField(self._metrics_type(), resolve=_resolve_metrics),
             }
         if noun is APP:
             return {
-                "containers": self._many(CONTAINER, lambda state, key: [task.id for task in state.list_app_tasks(key)]),
-                "service": self._one(SERVICE, lambda state, key: [state.apps[key].service_name]),
-                "services": self._many(SERVICE, lambda state, key: list(state.apps[key].service_names)),
-                "history": GraphQLField(self.types.of(list[RevisionItem]), resolve=_history),
-                "deployments": self._many(DEPLOYMENT, _deployments_of_app),
+                "containers": self._make_list_link(
+                    CONTAINER, lambda state, key: [task.id for task in state.list_app_tasks(key)]
+                ),
+                "service": self._make_single_link(SERVICE, lambda state, key: [state.apps[key].service_name]),
+                "services": self._make_list_link(SERVICE, lambda state, key: list(state.apps[key].service_names)),
+                "history": GraphQLField(self.types.of(list[RevisionItem]), resolve=_resolve_history),
+                "deployments": self._make_list_link(DEPLOYMENT, _deployments_of_app),
             }
         if noun is STACK:
             return {
-                "previews": GraphQLField(self.types.of(list[PreviewItem]), resolve=_previews),
-                "deploys": GraphQLField(self.types.of(list[StackDeployItem]), resolve=_deploys),
+                "previews": GraphQLField(self.types.of(list[PreviewItem]), resolve=_resolve_previews),
+                "deploys": GraphQLField(self.types.of(list[StackDeployItem]), resolve=_resolve_deploys),
                 "history": GraphQLField(self.types.of(list[StackHistoryEntry]), resolve=_stack_history),
             }
         if noun is NODE:
             return {
                 "name": GraphQLField(GraphQLNonNull(GraphQLString), resolve=lambda row, info: row.key),
-                "containers": self._many(
+                "containers": self._make_list_link(
                     CONTAINER, lambda state, key: sorted(task.id for task in state.list_node_tasks(key))
                 ),
             }
         if noun is SERVICE:
             return {
-                "apps": self._many(APP, _apps_of_service),
-                "containers": self._many(
+                "apps": self._make_list_link(APP, _apps_of_service),
+                "containers": self._make_list_link(
                     CONTAINER, lambda state, key: [task.id for task in state.list_service_tasks(key)]
                 ),
             }
         if noun is VOLUME:
             return {
-                "containers": self._many(
+                "containers": self._make_list_link(
                     CONTAINER, lambda state, key: [task.id for task in state.list_volume_users(key)]
                 ),
-                "snapshots": self._many(VOLUME, _snapshots),
-                "backup_schedules": self._many(BACKUP_SCHEDULE, _backup_schedules_of_volume),
+                "snapshots": self._make_list_link(VOLUME, _snapshots),
+                "backup_schedules": self._make_list_link(BACKUP_SCHEDULE, _backup_schedules_of_volume),
             }
         if noun is BACKUP_SCHEDULE:
-            return {"volume": self._one(VOLUME, lambda state, key: [state.backup_schedules[key].spec.volume])}
+            return {
+                "volume": self._make_single_link(VOLUME, lambda state, key: [state.backup_schedules[key].spec.volume])
+            }
         if noun is DATABASE:
-            return {"volume": self._one(VOLUME, _volume_of_database)}
+            return {"volume": self._make_single_link(VOLUME, _volume_of_database)}
         if noun is JOB:
-            return {"runs": self._many(RUN, lambda state, key: [run.id for run in state.list_runs(key)[::-1]])}
+            return {
+                "runs": self._make_list_link(RUN, lambda state, key: [run.id for run in state.list_runs(key)[::-1]])
+            }
         if noun is RUN:
             return {
-                "job": self._one(JOB, lambda state, key: [state.runs[key].owner]),
-                "containers": self._many(
+                "job": self._make_single_link(JOB, lambda state, key: [state.runs[key].owner]),
+                "containers": self._make_list_link(
                     CONTAINER, lambda state, key: [task.id for task in state.list_run_tasks(state.runs[key])]
                 ),
             }
         if noun is SECRET:
-            return {"history": GraphQLField(self.types.of(list[VersionItem]), resolve=_versions)}
+            return {"history": GraphQLField(self.types.of(list[VersionItem]), resolve=_resolve_versions)}
         if noun is CONFIG_FILE:
             return {
-                "history": GraphQLField(self.types.of(list[VersionItem]), resolve=_versions),
+                "history": GraphQLField(self.types.of(list[VersionItem]), resolve=_resolve_versions),
                 "content": GraphQLField(
                     self.types.of(ContentAnswer),
                     args={"version": GraphQLArgument(GraphQLInt, description="by default the newest one")},
-                    resolve=_content,
+                    resolve=_resolve_content,
                 ),
             }
         if noun is DEPLOYMENT:
             return {
-                "app": self._one(APP, lambda state, key: [state.deployments[key].app]),
-                "progress": GraphQLField(self.types.struct(DeploymentProgress), resolve=_progress),
+                "app": self._make_single_link(APP, lambda state, key: [state.deployments[key].app]),
+                "progress": GraphQLField(self.types.struct(DeploymentProgress), resolve=_resolve_progress),
             }
         return {}
 
-    def _one(self, noun: Noun, keys: Keys) -> GraphQLField:
+    def _make_single_link(self, noun: ResourceType, keys: Keys) -> GraphQLField:
         def resolve(row: Row, info: Info) -> Row | None:
-            context = context_of(info)
+            context = get_context(info)
             (key,) = keys(context.state, row.key)
             return _row(context, noun, key)
 
         return GraphQLField(self.objects[noun.name], resolve=resolve)
 
-    def _many(self, noun: Noun, keys: Keys) -> GraphQLField:
+    def _make_list_link(self, noun: ResourceType, keys: Keys) -> GraphQLField:
         def resolve(row: Row, info: Info, **arguments: Any) -> list[Row]:
-            context = context_of(info)
+            context = get_context(info)
             return _rows(context, noun, keys(context.state, row.key), arguments)
 
         return GraphQLField(self._list(noun), args=_arguments(noun), resolve=resolve)
 
-    def _list(self, noun: Noun) -> GraphQLNonNull[Any]:
+    def _list(self, noun: ResourceType) -> GraphQLNonNull[Any]:
         return GraphQLNonNull(GraphQLList(GraphQLNonNull(self.objects[noun.name])))
 
     def _metrics_type(self) -> GraphQLObjectType:
@@ -246,7 +252,7 @@ class _Builder:
 
     def query(self) -> GraphQLObjectType:
         fields = singletons.query_fields(self.types, self.event)
-        for noun in NOUNS:
+        for noun in RESOURCE_TYPES:
             fields[noun.plural] = GraphQLField(self._list(noun), args=_arguments(noun), resolve=_list_resolver(noun))
             fields[noun.single] = GraphQLField(
                 self.objects[noun.name],
@@ -260,28 +266,28 @@ class _Builder:
         return GraphQLObjectType("Query", fields)
 
 
-def _list_resolver(noun: Noun) -> Callable[..., list[Row]]:
+def _list_resolver(noun: ResourceType) -> Callable[..., list[Row]]:
     def resolve(root: Any, info: Info, **arguments: Any) -> list[Row]:
-        context = context_of(info)
+        context = get_context(info)
         return _rows(context, noun, noun.keys(context.state), arguments)
 
     return resolve
 
 
-def _single_resolver(noun: Noun) -> Callable[..., Row | None]:
+def _single_resolver(noun: ResourceType) -> Callable[..., Row | None]:
     def resolve(root: Any, info: Info, *, id: str) -> Row | None:
-        context, key = context_of(info), id
+        context, key = get_context(info), id
         if noun.table in NAMED_TABLES:
             with api_errors():
-                key = Names(context.identity, noun.need).find(context.state, noun.table, id) or ""
+                key = NameResolver(context.identity, noun.need).find(context.state, noun.table, id) or ""
         return _row(context, noun, key)
 
     return resolve
 
 
-def _metrics(row: Row, info: Info) -> StatsAnswer | None:
+def _resolve_metrics(row: Row, info: Info) -> StatsAnswer | None:
     """Resolve a container's metrics, or null if it is not running or its node does not respond."""
-    context = context_of(info)
+    context = get_context(info)
     if row.key not in context.stats:
         context.wanted_stats[row.key] = None
         return None
@@ -292,43 +298,43 @@ def _metrics(row: Row, info: Info) -> StatsAnswer | None:
     return StatsAnswer(**values, timestamp=format_utc(stats.timestamp_s))
 
 
-def _progress(row: Row, info: Info) -> DeploymentProgress:
-    context = context_of(info)
+def _resolve_progress(row: Row, info: Info) -> DeploymentProgress:
+    context = get_context(info)
     return deployment_progress(context.state, context.state.deployments[row.key], context.now_s)
 
 
-def _history(row: Row, info: Info) -> list[RevisionItem]:
-    context = context_of(info)
+def _resolve_history(row: Row, info: Info) -> list[RevisionItem]:
+    context = get_context(info)
     app = context.state.apps[row.key]
     return [APP.hide_values(context, row.key, revision_item(context.state, app, entry)) for entry in app.history[::-1]]
 
 
-def _previews(row: Row, info: Info) -> list[PreviewItem]:
-    state = context_of(info).state
+def _resolve_previews(row: Row, info: Info) -> list[PreviewItem]:
+    state = get_context(info).state
     return [describe_preview(state, preview) for preview in list_previews(state, row.key)]
 
 
-def _deploys(row: Row, info: Info) -> list[StackDeployItem]:
-    context = context_of(info)
+def _resolve_deploys(row: Row, info: Info) -> list[StackDeployItem]:
+    context = get_context(info)
     rows = list_deploys(context.state, row.key)[::-1]
     return [deploy_item(context.state, each, context.now_s, context.deploy_watch_s) for each in rows]
 
 
 def _stack_history(row: Row, info: Info) -> list[StackHistoryEntry]:
-    context = context_of(info)
+    context = get_context(info)
     entries = list_entries(context.state, row.key)[::-1]
     return [describe_entry(context.state, each, context.now_s, context.deploy_watch_s) for each in entries]
 
 
-def _versions(row: Row, info: Info) -> list[VersionItem]:
-    state, table = context_of(info).state, row.noun.table
+def _resolve_versions(row: Row, info: Info) -> list[VersionItem]:
+    state, table = get_context(info).state, row.noun.table
     return version_items(state, table, getattr(state, table)[row.key])
 
 
-def _content(row: Row, info: Info, *, version: int | None = None) -> ContentAnswer:
-    state = context_of(info).state
+def _resolve_content(row: Row, info: Info, *, version: int | None = None) -> ContentAnswer:
+    state = get_context(info).state
     with api_errors():
-        return content_of(state, state.config_files[row.key], version)
+        return get_content(state, state.config_files[row.key], version)
 
 
 def _snapshots(state: State, key: str) -> list[str]:
@@ -360,5 +366,5 @@ def _deployments_of_app(state: State, key: str) -> list[str]:
 @cache
 def schema() -> GraphQLSchema:
     """Return the schema. It is slow to build, so it is built on the first query and cached."""
-    builder = _Builder()
+    builder = _SchemaBuilder()
     return GraphQLSchema(builder.query(), subscription=singletons.subscription(builder.event), types=[Long, Json])

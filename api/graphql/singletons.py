@@ -15,26 +15,26 @@ from graphql import (
 )
 
 from api.events.feed import EventItem
-from api.graphql.context import EventQuery, Info, api_errors, context_of
-from api.graphql.types import Json, Types
+from api.graphql.context import EventQuery, Info, api_errors, get_context
+from api.graphql.types import Json, TypeRegistry
 from api.http.errors import ApiError, InvalidRequest
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT
 from api.resources.node_names import resolve_node
 from api.routes.cluster import ClusterAnswer
-from api.routes.health import COUNTED, HealthAnswer, health_answer
+from api.routes.health import HEALTH_COUNT_NEED, HealthAnswer, describe_health
 from api.routes.images import ImageItem
 from api.views.health_counts import HealthCounts
-from api.views.node import SEE_CONTAINERS
+from api.views.node import VIEW_CONTAINERS
 from api.views.overlay import OverlayView, overlay_view
 from api.views.reboot import RebootState, make_reboot_state
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 
-SEE_CLUSTER = Need(Access.VIEW, "cluster:read")
-SEE_EVENTS = Need(Access.VIEW, "events:read")
-SEE_IMAGES = Need(Access.VIEW, "images:read")
-SEE_NODES = Need(Access.VIEW, "nodes:read")
+VIEW_CLUSTER = RequiredPermission(Access.VIEW, "cluster:read")
+VIEW_EVENTS = RequiredPermission(Access.VIEW, "events:read")
+VIEW_IMAGES = RequiredPermission(Access.VIEW, "images:read")
+VIEW_NODES = RequiredPermission(Access.VIEW, "nodes:read")
 _TEXTS = GraphQLList(GraphQLNonNull(GraphQLString))
-_ABOUT_EVENTS = {
+_EVENT_ARGUMENTS = {
     "types": GraphQLArgument(_TEXTS),
     "resources": GraphQLArgument(_TEXTS),
     "since": GraphQLArgument(GraphQLString, description="the id of the last event that you have"),
@@ -52,68 +52,68 @@ def event_type() -> GraphQLObjectType:
     )
 
 
-def query_fields(types: Types, event: GraphQLObjectType) -> dict[str, GraphQLField]:
+def query_fields(types: TypeRegistry, event: GraphQLObjectType) -> dict[str, GraphQLField]:
     events = GraphQLField(
         GraphQLNonNull(GraphQLList(GraphQLNonNull(event))),
-        args={**_ABOUT_EVENTS, "limit": GraphQLArgument(GraphQLInt)},
-        resolve=_events,
+        args={**_EVENT_ARGUMENTS, "limit": GraphQLArgument(GraphQLInt)},
+        resolve=_resolve_events,
         description="Stored events, oldest first: the newest ones, or with `since` those that follow it.",
     )
     images = GraphQLField(
         types.of(list[ImageItem]),
         args={"node": GraphQLArgument(GraphQLString, description="only the images on this node")},
-        resolve=_images,
+        resolve=_resolve_images,
     )
     return {
         "images": images,
-        "cluster": GraphQLField(types.struct(ClusterAnswer), resolve=_cluster),
-        "health": GraphQLField(GraphQLNonNull(types.struct(HealthAnswer, "ClusterHealth")), resolve=_health),
-        "overlay": GraphQLField(GraphQLNonNull(types.struct(OverlayView)), resolve=_overlay),
-        "reboot_status": GraphQLField(GraphQLNonNull(types.struct(RebootState)), resolve=_reboot),
+        "cluster": GraphQLField(types.struct(ClusterAnswer), resolve=_resolve_cluster),
+        "health": GraphQLField(GraphQLNonNull(types.struct(HealthAnswer, "ClusterHealth")), resolve=_resolve_health),
+        "overlay": GraphQLField(GraphQLNonNull(types.struct(OverlayView)), resolve=_resolve_overlay),
+        "reboot_status": GraphQLField(GraphQLNonNull(types.struct(RebootState)), resolve=_resolve_reboot),
         "events": events,
     }
 
 
 def subscription(event: GraphQLObjectType) -> GraphQLObjectType:
-    events = GraphQLField(GraphQLNonNull(event), args=_ABOUT_EVENTS, resolve=lambda root, info, **_: root)
+    events = GraphQLField(GraphQLNonNull(event), args=_EVENT_ARGUMENTS, resolve=lambda root, info, **_: root)
     return GraphQLObjectType("Subscription", {"events": events})
 
 
-def _cluster(root: Any, info: Info) -> ClusterAnswer | None:
-    context = context_of(info)
+def _resolve_cluster(root: Any, info: Info) -> ClusterAnswer | None:
+    context = get_context(info)
     with api_errors():
-        context.identity.authorise(SEE_CLUSTER)
+        context.identity.authorise(VIEW_CLUSTER)
     return context.cluster_answer
 
 
-def _health(root: Any, info: Info) -> HealthAnswer:
-    context = context_of(info)
+def _resolve_health(root: Any, info: Info) -> HealthAnswer:
+    context = get_context(info)
     # Queries run in worker threads, so they cannot share the REST route's `HealthCounts`.
-    return health_answer(context.state, context.cluster, context.identity.reach(COUNTED), HealthCounts())
+    return describe_health(context.state, context.cluster, context.identity.reach(HEALTH_COUNT_NEED), HealthCounts())
 
 
-def _overlay(root: Any, info: Info) -> OverlayView:
-    context = context_of(info)
+def _resolve_overlay(root: Any, info: Info) -> OverlayView:
+    context = get_context(info)
     with api_errors():
-        context.identity.authorise(SEE_CLUSTER)
+        context.identity.authorise(VIEW_CLUSTER)
     return overlay_view(context.state, context.members)
 
 
-def _reboot(root: Any, info: Info) -> RebootState:
-    context = context_of(info)
+def _resolve_reboot(root: Any, info: Info) -> RebootState:
+    context = get_context(info)
     with api_errors():
-        context.identity.authorise(SEE_NODES)
-    return make_reboot_state(context.state, context.identity.reach(SEE_CONTAINERS))
+        context.identity.authorise(VIEW_NODES)
+    return make_reboot_state(context.state, context.identity.reach(VIEW_CONTAINERS))
 
 
-def _images(root: Any, info: Info, node: str | None = None) -> list[ImageItem]:
+def _resolve_images(root: Any, info: Info, node: str | None = None) -> list[ImageItem]:
     """Resolve the images on nodes.
 
     The query's first pass only records the argument and returns []. The images are fetched before the second pass.
     """
-    context = context_of(info)
+    context = get_context(info)
     with api_errors():
-        context.identity.authorise(SEE_IMAGES)
+        context.identity.authorise(VIEW_IMAGES)
         node = node and resolve_node(context.state, context.identity, node)
         images = context.images.get(node)
         if isinstance(images, ApiError):
@@ -124,15 +124,15 @@ def _images(root: Any, info: Info, node: str | None = None) -> list[ImageItem]:
     return images
 
 
-def _events(root: Any, info: Info, **given: Any) -> list[EventItem]:
+def _resolve_events(root: Any, info: Info, **given: Any) -> list[EventItem]:
     """Resolve stored events.
 
     The query's first pass only records the arguments and returns []. The events are read before the second pass. A
     resolver in a worker thread cannot read the history itself, because it may change concurrently.
     """
-    context = context_of(info)
+    context = get_context(info)
     with api_errors():
-        context.identity.authorise(SEE_EVENTS)
+        context.identity.authorise(VIEW_EVENTS)
         limit = given.get("limit")
         if limit is not None and not 1 <= limit <= MAX_LIMIT:
             raise InvalidRequest(f"limit: expected an integer, 1 to {MAX_LIMIT}, got {limit}")

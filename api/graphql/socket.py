@@ -18,10 +18,10 @@ from api.auth.identity import Identity
 from api.deps import Deps
 from api.events.feed import GAP, Feed, Filter
 from api.events.websocket import GOING_AWAY, NO_LEADER, TOO_SLOW, UNAUTHENTICATED, CloseReason, Socket
-from api.graphql.execution import Prepared, Rejected, Request, execute, execute_event, prepare
+from api.graphql.execution import PreparedRequest, Rejected, Request, execute, execute_event, prepare
 from api.graphql.schema import schema
-from api.graphql.singletons import SEE_EVENTS
-from api.http.closing import Closing
+from api.graphql.singletons import VIEW_EVENTS
+from api.http.closing import ShutdownSignal
 from api.http.errors import ApiError
 from api.http.liveness import compute_next_check_s, is_cut_off
 from api.http.responses import encode
@@ -46,7 +46,7 @@ class _Closed(Exception):
         self.reason = CloseReason(code, reason)
 
 
-class Conversation:
+class GraphQLSession:
     """One client's WebSocket session. The server cancels `run` when the client disconnects."""
 
     def __init__(
@@ -54,7 +54,7 @@ class Conversation:
         socket: Socket,
         deps: Deps,
         identity: Identity,
-        closing: Closing,
+        closing: ShutdownSignal,
         *,
         still_allowed: Callable[[], bool],
     ) -> None:
@@ -68,11 +68,11 @@ class Conversation:
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._watch, nursery.cancel_scope)
+            nursery.start_soon(self._send_heartbeats, nursery.cancel_scope)
             try:
-                await self._greet()
+                await self._handshake()
                 while True:
-                    await self._take(await self._next(), nursery)
+                    await self._handle_message(await self._next(), nursery)
             except _Closed as closed:
                 self._end(closed.reason, nursery.cancel_scope)
         if self._close_reason is not None:
@@ -82,7 +82,7 @@ class Conversation:
         self._close_reason = self._close_reason or reason
         scope.cancel()
 
-    async def _watch(self, scope: trio.CancelScope) -> None:
+    async def _send_heartbeats(self, scope: trio.CancelScope) -> None:
         while True:
             with self._closing.wait_scope(self._deps.settings.heartbeat_s):
                 await trio.sleep_forever()
@@ -103,7 +103,7 @@ class Conversation:
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise _Closed(4400, f"invalid message: {error}"[:100]) from None
 
-    async def _greet(self) -> None:
+    async def _handshake(self) -> None:
         with trio.move_on_after(INIT_TIMEOUT_S):
             message = await self._next()
             if message.type != "connection_init":
@@ -112,7 +112,7 @@ class Conversation:
             return
         raise _Closed(4408, "Connection initialisation timeout")
 
-    async def _take(self, message: _Message, nursery: trio.Nursery) -> None:
+    async def _handle_message(self, message: _Message, nursery: trio.Nursery) -> None:
         match message.type:
             case "ping":
                 await self._send(_Message("pong"))
@@ -146,9 +146,9 @@ class Conversation:
             await self._send(_Message("error", message.id, [error.formatted for error in rejected.errors]))
             return
         scope = self._running[message.id] = trio.CancelScope()
-        nursery.start_soon(self._answer, message.id, prepared, feed, scope, nursery.cancel_scope)
+        nursery.start_soon(self._run_operation, message.id, prepared, feed, scope, nursery.cancel_scope)
 
-    def _feed(self, prepared: Prepared) -> Feed:
+    def _feed(self, prepared: PreparedRequest) -> Feed:
         """Open the event feed for a subscription. Raises Rejected."""
         # A valid subscription has one root field.
         (node,) = prepared.operation.selection_set.selections
@@ -161,7 +161,7 @@ class Conversation:
             if isinstance(variables, list):
                 raise Rejected(variables)
             arguments = get_argument_values(definition.fields["events"], cast(FieldNode, node), variables)
-            reach = self._identity.reach(SEE_EVENTS)
+            reach = self._identity.reach(VIEW_EVENTS)
             wanted = Filter.of(
                 self._deps.replica.state, reach, arguments.get("types") or (), arguments.get("resources") or ()
             )
@@ -171,19 +171,19 @@ class Conversation:
         except GraphQLError as error:
             raise Rejected([error]) from None
 
-    async def _answer(
-        self, id: str, prepared: Prepared, feed: Feed | None, scope: trio.CancelScope, whole: trio.CancelScope
+    async def _run_operation(
+        self, id: str, prepared: PreparedRequest, feed: Feed | None, scope: trio.CancelScope, whole: trio.CancelScope
     ) -> None:
         with scope:
             if feed is None:
                 await self._send_result(id, await execute(prepared, self._deps, self._identity))
                 await self._send(_Message("complete", id))
             else:
-                await self._follow(id, prepared, feed, whole)
+                await self._stream_events(id, prepared, feed, whole)
         if self._running.get(id) is scope:
             del self._running[id]
 
-    async def _follow(self, id: str, prepared: Prepared, feed: Feed, whole: trio.CancelScope) -> None:
+    async def _stream_events(self, id: str, prepared: PreparedRequest, feed: Feed, whole: trio.CancelScope) -> None:
         while not is_cut_off(self._deps.cluster):
             was_live = feed.live
             ready = feed.ready()

@@ -40,7 +40,7 @@ _NAMES: Mapping[type[Struct], str] = {HealthCheck: "ContainerCheck", Resources: 
 Resolver = Callable[..., Any]
 
 
-class Types:
+class TypeRegistry:
     """Creates and caches the GraphQL type of each Struct. The types of resources are created in schema.py."""
 
     def __init__(self) -> None:

@@ -38,7 +38,7 @@ def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) ->
     except msgspec.ValidationError as error:
         if answer is not None and (body := _drop_response_fields(data, kind, answer)) is not None:
             return decode(body, kind)
-        raise InvalidRequest(explain(str(error), kind)) from None
+        raise InvalidRequest(reword_validation_error(str(error), kind)) from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise InvalidRequest(
             _describe_first(find_near_json_problems(data)) or _describe_bad_json(data, error)
@@ -96,7 +96,7 @@ def _describe_bad_json(data: bytes, error: Exception) -> str:
     return f"the body is not JSON: {error}"
 
 
-def explain(complaint: str, kind: Any) -> str:
+def reword_validation_error(complaint: str, kind: Any) -> str:
     """Rewrite msgspec's error message about a `kind` so that it begins with the path of the field.
 
     For example: ``ports[0].container_port: expected `int`, got `str```.

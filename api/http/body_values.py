@@ -17,21 +17,23 @@ from msgspec import Struct, inspect
 
 Problems = Iterator[tuple[str, str]]
 
-_SUSPECT = re.compile(rb'\\u00[01]|\\u007[fF]|\\[bf]|\x7f|\\n"|\d{19}')
+_SUSPECT_JSON = re.compile(rb'\\u00[01]|\\u007[fF]|\\[bf]|\x7f|\\n"|\d{19}')
 """A quick pre-check: ASCII JSON without a match contains no unusable value, and need not be walked."""
 _CONTROL = re.compile(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f]")
 """All control characters except the tab and line breaks."""
 _NUL = re.compile(r"\0")
 _SURROGATE = re.compile("[\ud800-\udfff]")
-_FOR_PROGRAMS = frozenset(
+_VERBATIM_FIELDS = frozenset(
     {"command", "args", "entrypoint", "env", "environment", "build_args", "build_command", "test_command"}
 )
 """Fields that are passed to a program verbatim. Escape sequences are common there, but NUL would end the string."""
-_OPAQUE = frozenset({"password", "current_password", "passphrase", "file", "variables", "overrides", "template_files"})
+_OPAQUE_FIELDS = frozenset(
+    {"password", "current_password", "passphrase", "file", "variables", "overrides", "template_files"}
+)
 """Fields that may contain any character: secrets, and documents that have their own parser."""
 _DATA = frozenset({"value", "content"})
 """Fields that may contain any character if their Struct also has an `encoding` field."""
-_WHOLE_NUMBERS = range(-(1 << 63), 1 << 63)
+_INT64_RANGE = range(-(1 << 63), 1 << 63)
 """The integers that the Raft log can store, and that container engines and the Go client can read."""
 
 
@@ -40,7 +42,7 @@ def find_value_problems(data: bytes, body: Any, kind: Any) -> Problems:
 
     Untyped fields, such as a chart's values, are skipped. They are checked in the objects that are built from them.
     """
-    if _SUSPECT.search(data) or not data.isascii() or b"\\u" in data:
+    if _SUSPECT_JSON.search(data) or not data.isascii() or b"\\u" in data:
         yield from _find_problems(body, inspect_type(kind), "", _CONTROL)
 
 
@@ -76,15 +78,15 @@ def _find_problems(value: Any, kind: inspect.Type, path: str, forbidden: re.Patt
             # Patterns also match non-ASCII digits and, if case-insensitive, letters such as the dotless i.
             elif kind.pattern is not None and not value.isascii() and not re.search(kind.pattern, value, re.ASCII):
                 yield path, f"expected letters and digits of ASCII, got {value[:100]!a}"
-        case inspect.IntType() if isinstance(value, int) and value not in _WHOLE_NUMBERS:
-            yield path, f"expected a number from {_WHOLE_NUMBERS[0]} to {_WHOLE_NUMBERS[-1]}"
+        case inspect.IntType() if isinstance(value, int) and value not in _INT64_RANGE:
+            yield path, f"expected a number from {_INT64_RANGE[0]} to {_INT64_RANGE[-1]}"
 
 
 def _find_field_problems(value: Struct, kind: inspect.StructType, path: str) -> Problems:
     for field in kind.fields:
-        if field.name in _OPAQUE or (field.name in _DATA and hasattr(value, "encoding")):
+        if field.name in _OPAQUE_FIELDS or (field.name in _DATA and hasattr(value, "encoding")):
             continue
-        forbidden = _NUL if field.name in _FOR_PROGRAMS else _CONTROL
+        forbidden = _NUL if field.name in _VERBATIM_FIELDS else _CONTROL
         yield from _find_problems(
             getattr(value, field.name), field.type, _join_path(path, field.encode_name), forbidden
         )

@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 
 import structlog
 
-from api.http.closing import Closing
+from api.http.closing import ShutdownSignal
 from runtime.volumes.results import FAILURE_MARK, VolumeError
 
 log = structlog.get_logger()
@@ -47,11 +47,14 @@ class ByteBody(Generic[T]):
         return self._render(await self._iterator.__anext__())
 
 
-class LongBody(ByteBody[T]):
+class LongRunningBody(ByteBody[T]):
     """A long-running streamed body, which is aborted when the node shuts down."""
 
     def __init__(
-        self, pieces: AbstractAsyncContextManager[AsyncIterator[T]], render: Callable[[T], bytes], closing: Closing
+        self,
+        pieces: AbstractAsyncContextManager[AsyncIterator[T]],
+        render: Callable[[T], bytes],
+        closing: ShutdownSignal,
     ) -> None:
         super().__init__(pieces, render)
         self._closing = closing
@@ -62,10 +65,10 @@ class LongBody(ByteBody[T]):
         raise ConnectionAbortedError("the node is shutting down")
 
 
-class Archive(LongBody[bytes]):
+class Archive(LongRunningBody[bytes]):
     """A streamed volume archive. If it fails midway, the reason is sent before the response is aborted."""
 
-    def __init__(self, pieces: AbstractAsyncContextManager[AsyncIterator[bytes]], closing: Closing) -> None:
+    def __init__(self, pieces: AbstractAsyncContextManager[AsyncIterator[bytes]], closing: ShutdownSignal) -> None:
         super().__init__(pieces, bytes, closing)
         self._failure: VolumeError | None = None
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import trio
 
 
-class Closing:
+class ShutdownSignal:
     """The server's shutdown signal. Long-running responses wait inside `wait_scope`, and `close` wakes them all."""
 
     def __init__(self) -> None:

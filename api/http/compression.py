@@ -7,7 +7,7 @@ import gzip
 import trio
 import zstandard
 
-LEAST_BYTES = 1024
+MIN_BYTES = 1024
 THREAD_BYTES = 256 * 1024
 """Bodies of at least this size are compressed in a worker thread, to avoid blocking the event loop."""
 _PREFERRED = ("zstd", "gzip")
@@ -38,11 +38,11 @@ def _parse_weight(parameters: str) -> float:
 
 async def compress(body: bytes, coding: str) -> bytes:
     if len(body) < THREAD_BYTES:
-        return compress_now(body, coding)
-    return await trio.to_thread.run_sync(compress_now, body, coding)
+        return compress_sync(body, coding)
+    return await trio.to_thread.run_sync(compress_sync, body, coding)
 
 
-def compress_now(body: bytes, coding: str) -> bytes:
+def compress_sync(body: bytes, coding: str) -> bytes:
     if coding == "zstd":
         return zstandard.ZstdCompressor(level=1).compress(body)
     return gzip.compress(body, compresslevel=1, mtime=0)

@@ -19,7 +19,7 @@ _EXPOSED = (
     "ETag, Idempotency-Replayed, Retry-After, X-RateLimit-Limit, X-RateLimit-Remaining, X-RateLimit-Reset,"
     " X-Hivemind-Index, X-Hivemind-Leader, X-Hivemind-Last-Contact-Ms, X-Hivemind-Stale"
 )
-_REMEMBER_S = 7200
+_PREFLIGHT_MAX_AGE_S = 7200
 """How long browsers may cache a preflight response. This is the longest time that they honour."""
 
 
@@ -60,12 +60,12 @@ def handle_preflight(method: str, headers: Mapping[str, str], origins: Set[str])
     allowed = {
         "Access-Control-Allow-Methods": _METHODS,
         "Access-Control-Allow-Headers": headers.get("access-control-request-headers", ""),
-        "Access-Control-Max-Age": str(_REMEMBER_S),
+        "Access-Control-Max-Age": str(_PREFLIGHT_MAX_AGE_S),
     }
     return Reply(204, {name: value for name, value in allowed.items() if value}, b"")
 
 
-def allow(answer: dict[str, str], origin: str | None, origins: Set[str]) -> None:
+def add_cors_headers(answer: dict[str, str], origin: str | None, origins: Set[str]) -> None:
     """Add the CORS headers for `origin` to the response headers `answer`. Does nothing if `origins` is empty."""
     if not origins:
         return

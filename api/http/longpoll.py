@@ -10,15 +10,15 @@ from __future__ import annotations
 import trio
 
 from api.deps import ClusterView
-from api.http.closing import Closing
+from api.http.closing import ShutdownSignal
 from api.http.errors import InvalidRequest
 from api.http.liveness import compute_next_check_s, is_cut_off
 from api.http.query import Query
 from consensus.model.quantity import duration_s
 from consensus.replica.state_machine import StateMachine
 
-DEFAULT_S = 30.0
-LONGEST_S = 600.0
+DEFAULT_TIMEOUT_S = 30.0
+MAX_TIMEOUT_S = 600.0
 SETTLE_S = 0.05
 """Delay after a wake-up. Log entries often come in bursts, and one new response then covers the whole burst."""
 
@@ -30,7 +30,7 @@ class LongPoll:
         index: the log index from before the response was built. The response may lack the effects of later entries.
     """
 
-    def __init__(self, query: Query, fsm: StateMachine, closing: Closing, cluster: ClusterView) -> None:
+    def __init__(self, query: Query, fsm: StateMachine, closing: ShutdownSignal, cluster: ClusterView) -> None:
         self._after = query.integer("wait")
         self._fsm = fsm
         self._closing = closing
@@ -73,11 +73,11 @@ class LongPoll:
 def _parse_timeout_s(query: Query) -> float:
     text = query.text("timeout")
     if text is None:
-        return DEFAULT_S
+        return DEFAULT_TIMEOUT_S
     try:
         timeout_s = duration_s(text)
     except ValueError as error:
         raise InvalidRequest(f"parameter 'timeout': {error}") from None
-    if timeout_s > LONGEST_S:
-        raise InvalidRequest(f"parameter 'timeout': expected at most {LONGEST_S:g}s, got {text[:20]!r}")
+    if timeout_s > MAX_TIMEOUT_S:
+        raise InvalidRequest(f"parameter 'timeout': expected at most {MAX_TIMEOUT_S:g}s, got {text[:20]!r}")
     return timeout_s

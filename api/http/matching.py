@@ -8,11 +8,11 @@ from typing import Any
 from werkzeug.routing import Rule
 
 
-class MatchedRule(Rule):
+class MatchOnlyRule(Rule):
     """A rule that compiles its URL builder only on demand. Compiling eagerly took 5 % of the daemon's start-up time."""
 
     def _compile_builder(self, append_unknown: bool = True) -> Callable[..., tuple[str, str]]:
-        return MatchedRule._build_late
+        return MatchOnlyRule._build_late
 
     def _build_late(self, **values: Any) -> tuple[str, str]:
         return super()._compile_builder()(self, **values)

@@ -35,7 +35,7 @@ def unwrap_proxied(scope: Mapping[str, Any]) -> dict[str, Any]:
     proxies in front of it, so those are dropped.
     """
     headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
-    client = _read(",".join(_read_header(headers, _X_REAL_IP)))
+    client = _parse_address(",".join(_read_header(headers, _X_REAL_IP)))
     return {
         **scope,
         "client": None if client is None else (str(client), 0),
@@ -67,7 +67,7 @@ def find_client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) ->
     The address of the connection is used unless it belongs to a trusted proxy. If the two headers name different
     clients, the client has forged one of them and the proxy has passed it on; then the proxy's address is used.
     """
-    peer = _read(str(scope["client"][0])) if scope.get("client") else None
+    peer = _parse_address(str(scope["client"][0])) if scope.get("client") else None
     if peer is None:
         return NO_ADDRESS
     if not trusted or not _is_trusted(peer, trusted):
@@ -80,7 +80,7 @@ def find_client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) ->
 
 def find_client_scheme(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:
     """Return ``https`` if the client used TLS, and ``http`` otherwise. A trusted proxy's headers are believed."""
-    peer = _read(str(scope["client"][0])) if scope.get("client") else None
+    peer = _parse_address(str(scope["client"][0])) if scope.get("client") else None
     if peer is not None and _is_trusted(peer, trusted):
         headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
         lists = [list(_parse_forwarded(headers, "proto")), list(_split_header(headers, _X_FORWARDED_PROTO))]
@@ -89,7 +89,7 @@ def find_client_scheme(scope: Mapping[str, Any], trusted: Sequence[Network]) -> 
     return "https" if scope["scheme"] in _SECURE else "http"
 
 
-def travels_in_clear(scope: Mapping[str, Any], trusted: Sequence[Network]) -> bool:
+def is_sent_in_cleartext(scope: Mapping[str, Any], trusted: Sequence[Network]) -> bool:
     """Return whether the request crossed a network without TLS, either to this node or to a trusted proxy."""
     if not scope.get("client"):
         return False
@@ -105,7 +105,7 @@ def _is_this_machine(text: str, scope: Mapping[str, Any]) -> bool:
 
     A program that connects to one of its own machine's addresses has that address as its source.
     """
-    address, own = _read(text), _read(str(scope["server"][0])) if scope.get("server") else None
+    address, own = _parse_address(text), _parse_address(str(scope["server"][0])) if scope.get("server") else None
     return address is not None and (address.is_loopback or address == own)
 
 
@@ -115,7 +115,7 @@ def _find_client(peer: Address, hops: Sequence[str], trusted: Sequence[Network])
     If a hop is hidden or malformed, return the address of the proxy that wrote it.
     """
     for hop in reversed(hops):
-        if not _is_trusted(peer, trusted) or (before := _read(hop)) is None:
+        if not _is_trusted(peer, trusted) or (before := _parse_address(hop)) is None:
             break
         peer = before
     return peer
@@ -125,7 +125,7 @@ def _is_trusted(address: Address, trusted: Sequence[Network]) -> bool:
     return any(address in network for network in trusted)
 
 
-def _read(text: str) -> Address | None:
+def _parse_address(text: str) -> Address | None:
     """Parse an IP address with optional port and brackets. Returns None for text such as ``unknown``."""
     if text.count(":") == 1 or text.startswith("["):
         text = _PORT.sub("", text)

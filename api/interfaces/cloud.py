@@ -30,7 +30,7 @@ class CloudGateway(Protocol):
         """List the instances of one provider, or of all providers."""
         ...
 
-    async def rehearse(self, name: str, spec: MachineSpec) -> None:
+    async def perform_dry_run(self, name: str, spec: MachineSpec) -> None:
         """Do a dry run of creating the machine, and raise any error that the provider reports in advance."""
         ...
 

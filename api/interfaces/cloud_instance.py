@@ -97,7 +97,7 @@ class SshKey(Struct, frozen=True, kw_only=True):
     fingerprint: str = ""
 
 
-class ProviderTrouble(Struct, frozen=True):
+class ProviderProblem(Struct, frozen=True):
     """The error that explains why a provider's instances or prices are missing from a list."""
 
     provider: str
@@ -108,4 +108,4 @@ class FoundInstances(Struct, frozen=True):
     """The instances of each provider, keyed by provider name, and the errors of providers that did not respond."""
 
     instances: dict[str, list[Instance]]
-    troubles: list[ProviderTrouble]
+    troubles: list[ProviderProblem]

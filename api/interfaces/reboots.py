@@ -7,7 +7,7 @@ from msgspec import Struct
 from runtime.peers.nodes import Service
 
 
-class RebootObstacles(Struct, frozen=True):
+class RebootBlockers(Struct, frozen=True):
     """The reasons not to reboot, each as a sentence without a final period.
 
     Attributes:
@@ -19,5 +19,5 @@ class RebootObstacles(Struct, frozen=True):
     gaps: list[str]
 
 
-CHECK_REBOOT = Service("reboot.check", list[str], RebootObstacles)
+CHECK_REBOOT = Service("reboot.check", list[str], RebootBlockers)
 """Takes the IDs of the nodes to reboot, and checks their machines."""

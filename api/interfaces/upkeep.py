@@ -18,7 +18,7 @@ class LeaveRefused(Exception):
     """The node refused to leave the cluster. The message says why."""
 
 
-class ClusterUpkeep(Protocol):
+class ClusterMaintenance(Protocol):
     """Cluster-wide maintenance operations, executed by the leader or by this node."""
 
     async def transfer_leadership(self, to: str | None) -> str:

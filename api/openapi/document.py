@@ -16,7 +16,7 @@ from api.http.errors import ErrorEnvelope
 from api.http.parameter import NAMESPACE, Kind, Parameter
 from api.http.query import COMMON
 from api.http.responses import JSON
-from api.openapi.examples import example_of
+from api.openapi.examples import make_example
 from api.openapi.schemas import build_schemas
 from api.resources.effects import Effects, classify_effects
 from api.resources.listing import DEFAULT_LIMIT, FIELDS, MAX_LIMIT, Listing, Pagination, map_fields
@@ -50,7 +50,7 @@ _ERRORS = {
     503: "There is no leader now, or a node does not respond; see Retry-After.",
     504: "The outcome was not known in time; the change may still happen.",
 }
-_ANSWER_HEADERS = {
+_RESPONSE_HEADERS = {
     "X-Hivemind-Index": {"description": "the last log index that the node has applied", "schema": {"type": "integer"}},
     "X-Hivemind-Leader": {"description": "the leader's id; empty if there is none", "schema": {"type": "string"}},
     "X-Hivemind-Stale": {
@@ -79,7 +79,7 @@ def build(routes: Iterable[Route[Any]], *, version: str, sockets: Iterable[Socke
     components |= _event_schemas(schema_of)
     paths: dict[str, dict[str, Any]] = {}
     for route in table:
-        paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, schema_of)
+        paths.setdefault(route.path, {})[route.method.lower()] = _describe_operation(route, schema_of)
     return {
         "openapi": "3.1.0",
         "info": {
@@ -91,14 +91,14 @@ def build(routes: Iterable[Route[Any]], *, version: str, sockets: Iterable[Socke
         "servers": [{"url": "/api"}],
         "security": [{"bearer": []}, {"basic": []}],
         "paths": paths,
-        "x-websockets": {socket.path: _socket(socket) for socket in sockets},
+        "x-websockets": {socket.path: _describe_socket(socket) for socket in sockets},
         "components": {
             "schemas": components,
             "securitySchemes": {
                 "bearer": {"type": "http", "scheme": "bearer", "description": "a token (JWT) or an API key"},
                 "basic": {"type": "http", "scheme": "basic"},
             },
-            "responses": {f"Error{status}": _error(status, schema_of) for status in _ERRORS},
+            "responses": {f"Error{status}": _describe_error(status, schema_of) for status in _ERRORS},
         },
     }
 
@@ -121,11 +121,11 @@ def _event_schemas(schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     return {"KnownEvent": {"description": "An EventItem of a type that this version has.", "oneOf": variants}}
 
 
-def _socket(socket: SocketRoute) -> dict[str, Any]:
+def _describe_socket(socket: SocketRoute) -> dict[str, Any]:
     handler = socket.handler.func if isinstance(socket.handler, partial) else socket.handler
     return {
         "description": f"{inspect.getdoc(handler)} {_describe_access(socket)}",
-        "parameters": [*_path_parameters(socket), *map(_parameter, (*socket.parameters, TOKEN))],
+        "parameters": [*_path_parameters(socket), *map(_describe_parameter, (*socket.parameters, TOKEN))],
         "externalDocs": {"url": "/docs/websockets"},
     }
 
@@ -138,14 +138,14 @@ def _describe_access(route: Route[Any] | SocketRoute) -> str:
     return "Needs a login, and permission for each object that it reads or changes, except the user's own account."
 
 
-def _error(status: int, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
+def _describe_error(status: int, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     return {
         "description": _ERRORS[status],
         "content": {JSON: {"schema": schema_of[ErrorEnvelope]}},
     }
 
 
-def _operation(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any]:
+def _describe_operation(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     noun = route.handler.__module__.rpartition(".")[2]
     operation: dict[str, Any] = {
         "operationId": f"{noun}.{route.handler.__name__}",
@@ -153,12 +153,15 @@ def _operation(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any
         "tags": [noun],
         "parameters": [*_path_parameters(route), *_query_parameters(route), *_header_parameters(route)],
         "responses": {
-            str(route.status): _success(route, schema_of),
+            str(route.status): _describe_success_response(route, schema_of),
             **(
                 {"304": {"description": "The client already has this response (If-None-Match)."}} if route.reads else {}
             ),
             **{str(status): {"$ref": f"#/components/responses/Error{status}"} for status in _ERRORS},
-            **{str(status): _other(route, status, kind, schema_of) for status, kind in route.other_answers},
+            **{
+                str(status): _describe_other_response(route, status, kind, schema_of)
+                for status, kind in route.other_answers
+            },
         },
     }
     if route.access is Access.PUBLIC:
@@ -167,15 +170,15 @@ def _operation(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any
         operation["x-permission"] = route.permission
     operation["description"] = f"{inspect.getdoc(route.handler)} {_describe_access(route)}"
     if route.body is not None:
-        content = {"schema": schema_of[route.body], "example": example_of(route.body)}
+        content = {"schema": schema_of[route.body], "example": make_example(route.body)}
         operation["requestBody"] = {"required": True, "content": {JSON: content}}
     elif route.upload:
         operation["requestBody"] = {"required": True, "content": _BYTES}
     return operation
 
 
-def _other(route: Route[Any], status: int, kind: Any, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
-    response = _success(replace(route, answer=kind), schema_of)
+def _describe_other_response(route: Route[Any], status: int, kind: Any, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
+    response = _describe_success_response(replace(route, answer=kind), schema_of)
     if status in _ERRORS:
         response["description"] = _ERRORS[status]
         content = response["content"][JSON]
@@ -191,19 +194,19 @@ def _path_parameters(route: Route[Any] | SocketRoute) -> list[dict[str, Any]]:
 
 
 def _query_parameters(route: Route[Any]) -> list[dict[str, Any]]:
-    parameters = [_parameter(parameter) for parameter in route.parameters]
+    parameters = [_describe_parameter(parameter) for parameter in route.parameters]
     if route.reads:
-        parameters += [_parameter(parameter) for parameter in COMMON]
+        parameters += [_describe_parameter(parameter) for parameter in COMMON]
     if route.listing is not None:
         parameters += _listing_parameters(route.listing)
     if route.takes_namespace and all(parameter["name"] != NAMESPACE.name for parameter in parameters):
-        parameters.append(_parameter(NAMESPACE))
+        parameters.append(_describe_parameter(NAMESPACE))
     if route.selects_fields:
-        parameters.append(_parameter(FIELDS))
+        parameters.append(_describe_parameter(FIELDS))
     return parameters
 
 
-def _parameter(parameter: Parameter) -> dict[str, Any]:
+def _describe_parameter(parameter: Parameter) -> dict[str, Any]:
     described = {"description": parameter.description} if parameter.description else {}
     return {"name": parameter.name, "in": "query", "schema": _TYPES[parameter.kind], **described}
 
@@ -216,7 +219,7 @@ def _listing_parameters(listing: Listing) -> list[dict[str, Any]]:
         {"name": "offset", "schema": {"type": "integer", "minimum": 0, "default": 0}},
         {"name": "sort", "schema": {"type": "string", "enum": names}},
         {"name": "order", "schema": {"type": "string", "enum": ["asc", "desc"]}},
-        _parameter(FIELDS),
+        _describe_parameter(FIELDS),
     ]
     for name in names:
         kind = scalars[listing.aliases.get(name, name)].kind
@@ -241,8 +244,8 @@ def _header_parameters(route: Route[Any]) -> list[dict[str, Any]]:
     ]
 
 
-def _success(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any]:
-    headers = {**_ANSWER_HEADERS, **({"ETag": {"schema": {"type": "string"}}} if route.reads else {})}
+def _describe_success_response(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any]:
+    headers = {**_RESPONSE_HEADERS, **({"ETag": {"schema": {"type": "string"}}} if route.reads else {})}
     response: dict[str, Any] = {"description": "Done.", "headers": headers}
     if route.media_type != JSON:
         response["content"] = {route.media_type: {"schema": {"type": "string"}}}
@@ -251,14 +254,14 @@ def _success(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any]:
             response["content"] |= _BYTES
         return response
     if route.listing is not None:
-        data, example = _page(route.listing, schema_of), _page_example(route.listing)
+        data, example = _describe_page(route.listing, schema_of), _page_example(route.listing)
     elif route.answer is not None:
-        data, example = schema_of[route.answer], example_of(route.answer)
+        data, example = schema_of[route.answer], make_example(route.answer)
     else:
         data, example = {"type": "object"}, {}
     response["content"] = {
         JSON: {
-            "schema": data if not route.enveloped else _enveloped(data),
+            "schema": data if not route.enveloped else _wrap_in_envelope(data),
             "example": example if not route.enveloped else {"success": True, "data": example},
         },
         **{media_type: {"schema": {"type": "string"}} for media_type in route.streams},
@@ -266,7 +269,7 @@ def _success(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     return response
 
 
-def _enveloped(data: Any) -> dict[str, Any]:
+def _wrap_in_envelope(data: Any) -> dict[str, Any]:
     return {
         "type": "object",
         "required": ["success", "data"],
@@ -274,7 +277,7 @@ def _enveloped(data: Any) -> dict[str, Any]:
     }
 
 
-def _page(listing: Listing, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
+def _describe_page(listing: Listing, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     items = {"anyOf": [schema_of[listing.item], {"type": "object", "description": "the selected `fields`"}]}
     return {
         "type": "object",
@@ -290,4 +293,4 @@ def _page(listing: Listing, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
 
 def _page_example(listing: Listing) -> dict[str, Any]:
     pagination = {"total": 1, "limit": DEFAULT_LIMIT, "offset": 0, "next_offset": None, "prev_offset": None}
-    return {listing.key: [example_of(listing.item)], "total": 1, "pagination": pagination}
+    return {listing.key: [make_example(listing.item)], "total": 1, "pagination": pagination}

@@ -251,13 +251,13 @@ _BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
 """Complete examples for the types where generating each field separately would produce nonsense."""
 
 
-def example_of(annotation: Any) -> Any:
+def make_example(annotation: Any) -> Any:
     """Return an example of the type `annotation` as a JSON value."""
-    return _of(inspect.type_info(annotation), "")
+    return _make_example(inspect.type_info(annotation), "")
 
 
-def _of(kind: inspect.Type, name: str) -> Any:
-    named = _named(kind, name)
+def _make_example(kind: inspect.Type, name: str) -> Any:
+    named = _find_named_example(kind, name)
     if named is not None:
         return named
     if isinstance(kind, inspect.StructType):
@@ -267,13 +267,13 @@ def _of(kind: inspect.Type, name: str) -> Any:
     match kind:
         case inspect.StructType():
             tag = {} if kind.tag_field is None else {kind.tag_field: kind.tag}
-            return tag | {field.encode_name: _of(field.type, field.encode_name) for field in kind.fields}
+            return tag | {field.encode_name: _make_example(field.type, field.encode_name) for field in kind.fields}
         case inspect.UnionType():
-            return _of(next(t for t in kind.types if not isinstance(t, inspect.NoneType | _Unset)), name)
+            return _make_example(next(t for t in kind.types if not isinstance(t, inspect.NoneType | _Unset)), name)
         case inspect.ListType() | inspect.VarTupleType():
-            return [_of(kind.item_type, name.removesuffix("s"))]
+            return [_make_example(kind.item_type, name.removesuffix("s"))]
         case inspect.DictType():
-            return {"key": _of(kind.value_type, "")}
+            return {"key": _make_example(kind.value_type, "")}
         case inspect.EnumType():
             return next(iter(kind.cls)).value
         case inspect.LiteralType():
@@ -287,7 +287,7 @@ def _of(kind: inspect.Type, name: str) -> Any:
         case inspect.BoolType():
             return True
         case inspect.Metadata():
-            return _of(kind.type, name)
+            return _make_example(kind.type, name)
         case inspect.BytesType():
             return "SGVsbG8="  # in JSON, bytes are base64
     return {}
@@ -300,7 +300,7 @@ def _text(kind: inspect.StrType, name: str) -> str:
     return name.replace("_", "-").ljust(kind.min_length or 0, "x")
 
 
-def _named(kind: inspect.Type, name: str) -> Any:
+def _find_named_example(kind: inspect.Type, name: str) -> Any:
     """Return the fixed example for a well-known field name if it matches the type, or else None."""
     if name.endswith(("_at", "last_check", "last_seen", "last_used", "updated", "_time")):
         value: Any = _TIME
@@ -309,10 +309,10 @@ def _named(kind: inspect.Type, name: str) -> Any:
     else:
         return None
     kinds = kind.types if isinstance(kind, inspect.UnionType) else (kind,)
-    return value if any(_fits(one, value) for one in kinds) else None
+    return value if any(_matches_type(one, value) for one in kinds) else None
 
 
-def _fits(kind: inspect.Type, value: Any) -> bool:
+def _matches_type(kind: inspect.Type, value: Any) -> bool:
     match kind:
         case inspect.StrType():
             return isinstance(value, str) and re.search(kind.pattern or "", value) is not None

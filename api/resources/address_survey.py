@@ -14,11 +14,11 @@ from runtime.container_access import GatewayError
 from runtime.peers.nodes import Nodes
 
 
-class AddressSurvey:
+class AddressStatusFetcher:
     """Collects the nodes' floating address statuses for one API response.
 
-    As with `MirrorSurvey`, the response is built twice: the first pass records what it needs, and the second uses the
-    fetched data.
+    As with `MirrorStatusFetcher`, the response is built twice: the first pass records what it needs, and the second
+    uses the fetched data.
 
     Attributes:
         is_wanted: whether the response shows a floating address.

@@ -12,11 +12,11 @@ from runtime.peers.nodes import Nodes
 from runtime.volumes.results import VolumeError
 
 
-class DatabaseSurvey:
+class DatabaseStatusFetcher:
     """Collects the status of database servers for one API response.
 
-    As with `MirrorSurvey`, the response is built twice: the first pass records what it needs, and the second uses the
-    fetched data.
+    As with `MirrorStatusFetcher`, the response is built twice: the first pass records what it needs, and the second
+    uses the fetched data.
     """
 
     def __init__(self) -> None:

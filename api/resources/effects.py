@@ -8,7 +8,7 @@ from typing import Any
 from api.resources.route import Route
 from consensus.rights.access import Access
 
-IGNORING_KEYS = frozenset(
+ROUTES_IGNORING_IDEMPOTENCY_KEY = frozenset(
     {
         "POST /graphql",
         "POST /helm/charts/fetch",
@@ -37,7 +37,7 @@ class Effects(Enum):
 
 
 def classify_effects(route: Route[Any]) -> Effects:
-    if route.reads or route.access is Access.PUBLIC or route.name in IGNORING_KEYS:
+    if route.reads or route.access is Access.PUBLIC or route.name in ROUTES_IGNORING_IDEMPOTENCY_KEY:
         return Effects.UNTRACKED
     return Effects.LOG if route.replicated or route.path.startswith(_ONLY_PROPOSING) else Effects.EXTERNAL
 

@@ -18,14 +18,14 @@ from msgspec import Struct, field
 from api.http.errors import InvalidRequest
 from api.http.parameter import Kind, Parameter
 from api.http.query import COMMON, Query
-from api.resources.names import REFERENCES, Selector
+from api.resources.names import REFERENCES, FilterNameResolver
 from consensus.model.namespace import split
 
 S = TypeVar("S")
 DEFAULT_LIMIT = 100
 MAX_LIMIT = 1000
 FIELDS = Parameter("fields", Kind.STRING, "the fields to return, separated by commas; nested ones with dots")
-_OWN = ("limit", "offset", "sort", "order", FIELDS.name, *(parameter.name for parameter in COMMON))
+_NON_FILTER_PARAMETERS = ("limit", "offset", "sort", "order", FIELDS.name, *(parameter.name for parameter in COMMON))
 _SCALARS = (str, int, float, bool)
 
 
@@ -128,7 +128,7 @@ def _parse_value(name: str, text: str, kind: type) -> Any:
 Predicate = Callable[[Any], bool]
 
 
-class Equality(Struct, frozen=True):
+class EqualityFilter(Struct, frozen=True):
     """A filter that matches the items whose field at `path` equals `expected`."""
 
     path: tuple[str, ...]
@@ -138,7 +138,7 @@ class Equality(Struct, frozen=True):
         return bool(_get_value(item, self.path) == self.expected)
 
 
-class Request(Struct, frozen=True):
+class ListRequest(Struct, frozen=True):
     """The parsed query of a list request: its filters, sort order, page and selected fields."""
 
     filters: tuple[Predicate, ...]
@@ -150,7 +150,7 @@ class Request(Struct, frozen=True):
     fields: tuple[str, ...] | None
 
     @property
-    def as_they_come(self) -> bool:
+    def is_unfiltered_and_unsorted(self) -> bool:
         """Whether the request neither filters nor sorts, so that only the items on its page need to be built."""
         return not self.filters and self.sort_path is None
 
@@ -159,29 +159,29 @@ class Request(Struct, frozen=True):
         """The top-level fields that the query returns, filters or sorts by; None if it returns all."""
         if self.fields is None:
             return None
-        paths = [each.path for each in self.filters if isinstance(each, Equality)]
+        paths = [each.path for each in self.filters if isinstance(each, EqualityFilter)]
         paths += [self.sort_path] if self.sort_path else []
         return frozenset({*(name.partition(".")[0] for name in self.fields), *(path[0] for path in paths)})
 
     def select_page(self, sources: Sequence[S]) -> Sequence[S]:
-        """Return the requested page of `sources`, for a request that is `as_they_come`."""
+        """Return the requested page of `sources`, for a request that is `is_unfiltered_and_unsorted`."""
         ordered = sources[::-1] if self.descending else sources
         return ordered[self.offset : self.offset + self.limit]
 
     def list_expected(self, field: str) -> list[Any]:
         """Return the values that the request's equality filters require for `field`."""
-        return [each.expected for each in self.filters if isinstance(each, Equality) and each.path == (field,)]
+        return [each.expected for each in self.filters if isinstance(each, EqualityFilter) and each.path == (field,)]
 
-    def drop_filters(self, field: str) -> Request:
+    def drop_filters(self, field: str) -> ListRequest:
         """Return a copy of the request without the filters on `field`."""
-        kept = (each for each in self.filters if not (isinstance(each, Equality) and each.path == (field,)))
+        kept = (each for each in self.filters if not (isinstance(each, EqualityFilter) and each.path == (field,)))
         return msgspec.structs.replace(self, filters=tuple(kept))
 
     def wants(self, item: Any) -> bool:
         return all(passes(item) for passes in self.filters)
 
 
-def read(query: Query, listing: Listing, selector: Selector | None = None) -> Request:
+def read(query: Query, listing: Listing, selector: FilterNameResolver | None = None) -> ListRequest:
     """Parse and validate the list parameters in `query` for `listing`.
 
     `selector` resolves the rows that filters name, as in ``?app=web``. Without it, a name matches in every namespace.
@@ -195,7 +195,7 @@ def read(query: Query, listing: Listing, selector: Selector | None = None) -> Re
     sort = _sort_field(query, listing)
     limit = query.integer("limit", least=1, most=MAX_LIMIT)
     fields = read_fields(query, listing.item)
-    return Request(
+    return ListRequest(
         filters=tuple(_parse_filters(query, listing, selector)),
         sort_path=None if sort is None else sort.path,
         numeric=sort is not None and sort.kind in (int, float, bool),
@@ -206,7 +206,7 @@ def read(query: Query, listing: Listing, selector: Selector | None = None) -> Re
     )
 
 
-def make_page(page: list[Any], total: int, request: Request, listing: Listing) -> dict[str, Any]:
+def make_page(page: list[Any], total: int, request: ListRequest, listing: Listing) -> dict[str, Any]:
     """Return the response data for one `page` of a list, which starts at `request.offset` of `total` items."""
     limit, offset = request.limit, request.offset
     if request.fields is not None:
@@ -224,7 +224,7 @@ def make_page(page: list[Any], total: int, request: Request, listing: Listing) -
     }
 
 
-def sort_items(items: list[Any], request: Request) -> list[Any]:
+def sort_items(items: list[Any], request: ListRequest) -> list[Any]:
     """Return the items in the requested order. Items without the field come last."""
     path = request.sort_path
     if path is None:
@@ -235,10 +235,10 @@ def sort_items(items: list[Any], request: Request) -> list[Any]:
     return [item for _, item in having] + [item for value, item in keyed if value is None]
 
 
-def _parse_filters(query: Query, listing: Listing, selector: Selector | None) -> Iterator[Predicate]:
+def _parse_filters(query: Query, listing: Listing, selector: FilterNameResolver | None) -> Iterator[Predicate]:
     namespaced = "namespace" in map_fields(listing.item)
     for name, text in query.values.items():
-        if name in _OWN:
+        if name in _NON_FILTER_PARAMETERS:
             continue
         target = _find(listing.item, listing.aliases.get(name, name))
         if target is None:
@@ -246,11 +246,11 @@ def _parse_filters(query: Query, listing: Listing, selector: Selector | None) ->
         if namespaced:
             namespace, text = _split_namespace(target.path, text, selector)
             if namespace is not None:
-                yield Equality(("namespace",), namespace)
-        yield Equality(target.path, _parse_value(name, text, target.kind))
+                yield EqualityFilter(("namespace",), namespace)
+        yield EqualityFilter(target.path, _parse_value(name, text, target.kind))
 
 
-def _split_namespace(path: tuple[str, ...], text: str, selector: Selector | None) -> tuple[str | None, str]:
+def _split_namespace(path: tuple[str, ...], text: str, selector: FilterNameResolver | None) -> tuple[str | None, str]:
     """Split a filter's `text` into the namespace that it selects, or None, and the field's value."""
     if path == ("name",):
         return split(text)

@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 
 S = TypeVar("S")
 T = TypeVar("T")
-REMEMBERED = 10_000
+MAX_ENTRIES = 10_000
 
 
 class Memo(Generic[S, T]):
@@ -21,7 +21,7 @@ class Memo(Generic[S, T]):
             of the previous one, which would otherwise keep it in memory.
     """
 
-    def __init__(self, *, most: int = REMEMBERED, one_source: bool = False) -> None:
+    def __init__(self, *, most: int = MAX_ENTRIES, one_source: bool = False) -> None:
         self._made: dict[Hashable, tuple[S, T]] = {}
         self._most = most
         self._one_source = one_source

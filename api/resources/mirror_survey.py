@@ -8,7 +8,7 @@ import trio
 
 from api.deps import MemberView
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.store.state import State
 from runtime.peers.nodes import Nodes
 from runtime.volumes.mirrors.services import MIRROR_STATUS, MirrorStatus
@@ -21,7 +21,7 @@ For a single volume, the RPC's own timeout applies.
 """
 
 
-class MirrorSurvey:
+class MirrorStatusFetcher:
     """Collects the status of volume mirrors for one API response.
 
     The response is built twice. In the first pass, `read` records the volume groups that the response shows. `fetch`
@@ -41,7 +41,7 @@ class MirrorSurvey:
     def read(self, group: VolumeGroup) -> Mapping[str, Mapping[str, MirrorStatus]]:
         """Mark a group's mirrors as needed, and return the statuses fetched so far, keyed by node and volume key."""
         for node_id in group.mirror_ids:
-            if not is_away(self._state, node_id):
+            if not is_lost_or_removed(self._state, node_id):
                 self._wanted.setdefault(node_id, {}).update(dict.fromkeys(group.keys.values()))
         return self._answers
 

@@ -4,7 +4,7 @@
 (``shop/web``), or omit it.
 
 Rows that the client may not see are reported as missing, so that it cannot probe for names in other namespaces:
-`Names.find` finds only visible rows, and the result of `Names.key` does not depend on any other rows.
+`NameResolver.find` finds only visible rows, and the result of `NameResolver.key` does not depend on any other rows.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from api.resources.subject import Subject
 from consensus.model.address import parse_address
 from consensus.model.namespace import DEFAULT, qualified, short, split
 from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_namespaces
-from consensus.rights.access import Access, Need
-from consensus.rights.reach import Reach
+from consensus.rights.access import Access, RequiredPermission
+from consensus.rights.reach import NamespaceScope
 from consensus.store.names import AmbiguousName, parse_name_filter, resolve_typed_name
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace, list_keys_by_name
@@ -51,9 +51,9 @@ REFERENCES: Mapping[str, tuple[str, ...]] = {
 """List item fields that refer to another row in the item's namespace, each with the tables of that row."""
 
 
-def get_read_need(table: str) -> Need:
+def get_read_need(table: str) -> RequiredPermission:
     """Return the permission needed to read the rows of `table`, which must be one of NAMESPACED_TABLES."""
-    return Need(Access.VIEW, f"{_RESOURCES.get(table, table)}:read")
+    return RequiredPermission(Access.VIEW, f"{_RESOURCES.get(table, table)}:read")
 
 
 @cache
@@ -68,7 +68,7 @@ def map_named_variables(path: str) -> Mapping[str, str]:
     return {variable: table for variable, table in tables.items() if table in NAMED_TABLES}
 
 
-class Names(Struct, frozen=True):
+class NameResolver(Struct, frozen=True):
     """Resolves the names in one request.
 
     Attributes:
@@ -80,11 +80,11 @@ class Names(Struct, frozen=True):
     """
 
     identity: Identity
-    need: Need
+    need: RequiredPermission
     namespace: str | None = None
     after: State | None = None
 
-    def sees(self, table: str) -> Reach:
+    def sees(self, table: str) -> NamespaceScope:
         """Return the namespaces where the client may read the rows of `table`, or perform the operation."""
         return self.identity.reach(self.need) | self.identity.reach(get_read_need(table))
 
@@ -95,7 +95,7 @@ class Names(Struct, frozen=True):
             InvalidRequest: the name exists in several namespaces.
         """
         key = self._resolve_any(state, table, reference)
-        return key if self._exists(state, table, key) and not self._hides(state, table, key) else None
+        return key if self._exists(state, table, key) and not self._is_hidden(state, table, key) else None
 
     def key(self, state: State, table: str, reference: str) -> str:
         """Return the key of the row that `reference` names.
@@ -108,13 +108,13 @@ class Names(Struct, frozen=True):
             NotFound: the client may see no rows of the namespace that it names.
         """
         key, visible = self._resolve_any(state, table, reference), self.sees(table)
-        if visible.everywhere or (self._exists(state, table, key) and not self._hides(state, table, key)):
+        if visible.everywhere or (self._exists(state, table, key) and not self._is_hidden(state, table, key)):
             return key
         given, name = split(reference)
         namespace = given or self.namespace
         if namespace is not None and not visible.holds(namespace):
             raise _make_not_found(table, qualified(namespace, name))
-        return qualified(namespace or self._usual, name)
+        return qualified(namespace or self._fallback_namespace, name)
 
     def keys(self, state: State, path: str, variables: Mapping[str, str], place: Subject | None) -> dict[str, str]:
         """Return the path `variables` of a request to the route `path`, with names resolved to keys.
@@ -150,7 +150,7 @@ class Names(Struct, frozen=True):
         """
         is_missing = not self._exists(state, table, row_id) and not self.sees(table).everywhere
         # Logs outlive their containers, and container IDs are random.
-        if (is_missing and self.need.resource != "logs") or self._hides(state, table, row_id):
+        if (is_missing and self.need.resource != "logs") or self._is_hidden(state, table, row_id):
             raise _make_not_found(table, row_id)
 
     def _resolve_any(self, state: State, table: str, reference: str) -> str:
@@ -171,7 +171,7 @@ class Names(Struct, frozen=True):
     def _exists(self, state: State, table: str, key: str) -> bool:
         return key in getattr(state, table) or (self.after is not None and key in getattr(self.after, table))
 
-    def _hides(self, state: State, table: str, key: str) -> bool:
+    def _is_hidden(self, state: State, table: str, key: str) -> bool:
         """Return whether the row exists but the client may not see it. Rows created by its own batch are not hidden."""
         visible = self.sees(table)
         return (
@@ -181,7 +181,7 @@ class Names(Struct, frozen=True):
         )
 
     @property
-    def _usual(self) -> str:
+    def _fallback_namespace(self) -> str:
         """The namespace to assume for a missing row if the client names none: one where it may perform the
         operation.
         """
@@ -194,7 +194,7 @@ def _make_not_found(table: str, name: str) -> NotFound:
     return NotFound(f"there is no {TABLES[table].kind.replace('-', ' ')} {name!r}")
 
 
-class Selector(Struct, frozen=True):
+class FilterNameResolver(Struct, frozen=True):
     """Resolves the names in list filters, such as ``?app=web``.
 
     Attributes:
@@ -203,7 +203,7 @@ class Selector(Struct, frozen=True):
     """
 
     state: State
-    reach: Reach
+    reach: NamespaceScope
     namespace: str | None = None
 
     def select(self, tables: tuple[str, ...], reference: str) -> tuple[str | None, str]:
@@ -220,7 +220,7 @@ class Selector(Struct, frozen=True):
             return parse_name_filter(home, keys, reference, namespace=self.namespace, sees=self.reach.holds)
 
 
-def _list_candidates(state: State, table: str, visible: Reach, reference: str) -> Iterable[str]:
+def _list_candidates(state: State, table: str, visible: NamespaceScope, reference: str) -> Iterable[str]:
     """Return a superset of the keys of the visible rows that `reference` may name."""
     name = short(reference)
     if visible.namespaces is None:

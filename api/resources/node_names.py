@@ -10,14 +10,14 @@ from msgspec.structs import replace
 from api.auth.identity import Identity
 from api.http.errors import InvalidRequest
 from api.http.query import Query
-from consensus.model.node import name_nodes, normalize_host_name, strip_id_suffix
-from consensus.rights.access import Access, Need
+from consensus.model.node import format_node_ids, normalize_host_name, strip_id_suffix
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 
 T = TypeVar("T")
 NODE_FIELDS = ("node", "node_id", "nodes")
 """The path variables, query parameters and top-level body fields that hold node IDs."""
-_READ = Need(Access.VIEW, "nodes:read")
+_READ = RequiredPermission(Access.VIEW, "nodes:read")
 
 
 def resolve_node(state: State, identity: Identity, reference: str) -> str:
@@ -33,7 +33,7 @@ def resolve_node(state: State, identity: Identity, reference: str) -> str:
     if not found and all(strip_id_suffix(node_id) != host for node_id in state.removed_nodes):
         found = [node_id for node_id in state.nodes if _is_prefix(reference, node_id)]
     if len(found) > 1:
-        raise InvalidRequest(f"node: expected one node, but {reference[:80]!r} matches {name_nodes(found)}")
+        raise InvalidRequest(f"node: expected one node, but {reference[:80]!r} matches {format_node_ids(found)}")
     return found[0] if found else reference
 
 

@@ -14,13 +14,13 @@ from msgspec import Struct
 
 from api.auth.identity import Identity
 from api.deps import ClusterView, Deps, MemberView
-from api.resources.address_survey import AddressSurvey
-from api.resources.database_survey import DatabaseSurvey
+from api.resources.address_survey import AddressStatusFetcher
+from api.resources.database_survey import DatabaseStatusFetcher
 from api.resources.listing import Listing
-from api.resources.mirror_survey import MirrorSurvey
+from api.resources.mirror_survey import MirrorStatusFetcher
 from api.resources.names import get_read_need
 from api.resources.ordered_keys import Rank
-from api.views.domain import Routed, routes_by_domain
+from api.views.domain import DomainRoutes, routes_by_domain
 from api.views.env import without_env_values
 from api.views.namespace import NamespaceItem, namespace_items
 from api.views.pipeline import last_runs
@@ -29,7 +29,7 @@ from api.views.volume import users_by_volume
 from consensus.model.app import App
 from consensus.model.pipeline_run import PipelineRun
 from consensus.queries.namespaces import NAMED_TABLES
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 
@@ -45,9 +45,9 @@ class ReadContext:
         self.identity = identity
         self.now_s = deps.now_s()
         self.deploy_watch_s = deps.deploy_watch_s
-        self.mirrors = MirrorSurvey(self.state)
-        self.addresses = AddressSurvey(self.state)
-        self.databases = DatabaseSurvey()
+        self.mirrors = MirrorStatusFetcher(self.state)
+        self.addresses = AddressStatusFetcher(self.state)
+        self.databases = DatabaseStatusFetcher()
         self._nodes = deps.nodes
 
     async def ask_nodes(self, timeout_s: float = math.inf) -> bool:
@@ -63,7 +63,7 @@ class ReadContext:
     @cached_property
     def sees_nodes(self) -> bool:
         """Whether the client may read nodes. Users who are only members of namespaces may not."""
-        return self.identity.reach(Need(Access.VIEW, "nodes:read")).everywhere
+        return self.identity.reach(RequiredPermission(Access.VIEW, "nodes:read")).everywhere
 
     @cached_property
     def members(self) -> Mapping[str, MemberView]:
@@ -85,7 +85,7 @@ class ReadContext:
         return last_runs(self.state)
 
     @cached_property
-    def domains(self) -> Mapping[str, Routed]:
+    def domains(self) -> Mapping[str, DomainRoutes]:
         """The routes of each domain that the client may see, by domain."""
         return routes_by_domain(self.state, self.identity.reach(get_read_need("apps")))
 
@@ -96,7 +96,7 @@ class ReadContext:
         return namespace_items(self.state, readable)
 
 
-class Noun(Struct, frozen=True, kw_only=True):
+class ResourceType(Struct, frozen=True, kw_only=True):
     """A type of resource that clients can read.
 
     Attributes:
@@ -139,11 +139,11 @@ class Noun(Struct, frozen=True, kw_only=True):
     as_json: frozenset[str] = frozenset()
     visible: Callable[[ReadContext, str], bool] | None = None
     access: Access = Access.VIEW
-    env_need: Need | None = None
+    env_need: RequiredPermission | None = None
 
     @property
-    def need(self) -> Need:
-        return Need(self.access, self.permission)
+    def need(self) -> RequiredPermission:
+        return RequiredPermission(self.access, self.permission)
 
     @property
     def single(self) -> str:

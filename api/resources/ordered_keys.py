@@ -13,7 +13,7 @@ from consensus.store.tables import TABLES
 
 Rank = Callable[[Any], tuple[Any, ...]]
 """A function that returns a row's sort key. Ties are broken by the row's key."""
-_FEW_CHANGES = 200
+_MAX_INCREMENTAL_CHANGES = 200
 """Up to this many changed rows are repositioned one by one. Beyond that, sorting everything is faster."""
 
 
@@ -37,17 +37,17 @@ class OrderedKeys:
 
     def select(self, state: State, namespaces: Collection[str] | None) -> Sequence[str]:
         """Return the sorted keys of the rows in `namespaces`, or of all rows if that is None."""
-        self._follow(state)
+        self._update_from(state)
         if namespaces is None:
             return self._lists.get(None, ())
         lists = [self._lists[name] for name in namespaces if name in self._lists]
         return lists[0] if len(lists) == 1 else sorted(chain(*lists), key=self._places.__getitem__)
 
-    def _follow(self, state: State) -> None:
+    def _update_from(self, state: State) -> None:
         rows: Map[str, Any] = getattr(state, self._table.name)
         places = ((key, self._find_place(state, key, rows.get(key))) for key in rows.diff(self._rows))
         moved = {key: place for key, place in places if place != self._places.get(key)}
-        if len(moved) > _FEW_CHANGES:
+        if len(moved) > _MAX_INCREMENTAL_CHANGES:
             self._sort_all(moved)
         else:
             self._move(moved)

@@ -13,10 +13,10 @@ from api.http.parameter import Parameter
 from api.http.responses import Raw, Response, Stream
 from api.resources.listing import Listing
 from api.resources.subject import Subject
-from consensus.rights.access import NAMESPACED, RESOURCES, VERBS, Access, Need
+from consensus.rights.access import NAMESPACED, RESOURCES, VERBS, Access, RequiredPermission
 from consensus.store.tables import NAMESPACED_TABLES
 
-PROVEN_OTHERWISE = ("/auth/login", "/auth/sso/start", "/auth/sso/finish", "/cicd/webhooks/{hook_id}")
+SELF_AUTHENTICATING_PATHS = ("/auth/login", "/auth/sso/start", "/auth/sso/finish", "/cicd/webhooks/{hook_id}")
 """Public routes that may make changes, because a password, code or signature in the request authenticates it."""
 C = TypeVar("C")
 """The type of a handler's argument, which is `api.dispatch.call.Call`.
@@ -41,7 +41,7 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
         subject: the row that the ETag and If-Match refer to.
         owner: the row whose namespace determines the permission, if that is not the subject.
         sifted: whether the handler itself filters out everything outside the caller's scope, `Call.reach`.
-        of_state: whether the response depends only on the State, the query, `Call.reach` and the scope of SEE_ENV, and
+        of_state: whether the response depends only on the State, the query, `Call.reach` and the scope of VIEW_ENV, and
             not on the node.
         counted: False if the request itself does not count toward the user's rate limit, because its operations do.
         probe: whether monitors and load balancers poll it, which exempts it from all rate limits.
@@ -77,8 +77,8 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
     replicated: bool = True
 
     @property
-    def need(self) -> Need:
-        return Need(self.access, self.permission)
+    def need(self) -> RequiredPermission:
+        return RequiredPermission(self.access, self.permission)
 
     @property
     def place(self) -> Subject | None:
@@ -150,7 +150,7 @@ def _names_permission(text: str) -> bool:
     return resource in RESOURCES and verb in VERBS
 
 
-def _heeds_scopes(route: Route[C]) -> bool:
+def _enforces_namespace_scopes(route: Route[C]) -> bool:
     """Return whether the route enforces permissions that are limited to namespaces."""
     if route.place is not None or route.sifted:
         return True
@@ -177,9 +177,9 @@ def check(routes: Iterable[Route[C]]) -> tuple[Route[C], ...]:
                 f"{route.name} does not say which permission it needs: got {route.permission!r}, expected one of the"
                 " RESOURCES and VERBS in consensus/rights/access.py"
             )
-        if route.access is Access.PUBLIC and not route.reads and route.path not in PROVEN_OTHERWISE:
+        if route.access is Access.PUBLIC and not route.reads and route.path not in SELF_AUTHENTICATING_PATHS:
             raise RouteTableError(f"{route.name} would allow changes without authentication")
-        if route.need.resource in NAMESPACED and not _heeds_scopes(route):
+        if route.need.resource in NAMESPACED and not _enforces_namespace_scopes(route):
             raise RouteTableError(
                 f"{route.name} does not limit permissions to namespaces: declare `owner`, `sifted` or a list with"
                 " `namespace`"

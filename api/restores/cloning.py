@@ -15,7 +15,7 @@ from api.restores.submission import make_restore, read_local_contents, read_poin
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.clone import Clone
 from consensus.model.namespace import short
-from consensus.model.node import name_nodes
+from consensus.model.node import format_node_ids
 from consensus.model.operation import Step
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore
 from consensus.model.service import Service
@@ -53,7 +53,7 @@ async def prepare_clone(call: Call, clone: Clone, point: str | None) -> Restore:
         live = _list_live_volumes(state, stack)
         source, contents = RestoreSource(stack=stack, at_s=call.now_s), await read_local_contents(call, stack)
         volumes = tuple(VolumeRestore(name=short(each.name), source="snapshot", origin=each.name) for each in live)
-        warnings = tuple(_warn_of_live_copy(state, live))
+        warnings = tuple(_warn_about_live_copy(state, live))
     contents, notes = isolate_contents(contents, clone.namespace)
     notes += _check_isolation(state, clone.namespace)
     return make_restore(
@@ -120,9 +120,11 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
         rendering=rendering,
     )
     notes = [
-        note for pair in zip(contents.workloads, isolated.workloads, strict=True) for note in clones.note_changes(*pair)
+        note
+        for pair in zip(contents.workloads, isolated.workloads, strict=True)
+        for note in clones.record_changes(*pair)
     ]
-    notes += (note for volume in contents.volumes.values() for note in clones.note_volume(volume))
+    notes += (note for volume in contents.volumes.values() for note in clones.record_volume(volume))
     omitted = [*contents.omitted, *(f"network policy {name}" for name in contents.policies)]
     omitted += (
         f"the external endpoints of service {name}" for name, each in contents.services.items() if each.endpoints
@@ -159,7 +161,7 @@ def _list_live_volumes(state: State, stack: str) -> list[Volume]:
     return volumes
 
 
-def _warn_of_live_copy(state: State, volumes: list[Volume]) -> Iterator[str]:
+def _warn_about_live_copy(state: State, volumes: list[Volume]) -> Iterator[str]:
     used = [each.name for each in volumes if list_active_users(state, each.name)]
     if len(used) > 1 or not all(is_in_pool(state, name) for name in used):
         yield (
@@ -172,7 +174,7 @@ def _check_isolation(state: State, target: str) -> list[str]:
     """Return a warning if the clone may run without isolation. Raises Conflict if it could not run at all."""
     nodes = [node for node in state.nodes.values() if node.holds_tasks]
     if exempt := [node.id for node in nodes if not node.filters_packets and accepts_unguarded(node, target)]:
-        return [f"the clone is not isolated on {name_nodes(exempt)}, because of the label {UNGUARDED_LABEL}"]
+        return [f"the clone is not isolated on {format_node_ids(exempt)}, because of the label {UNGUARDED_LABEL}"]
     if not any(node.filters_packets for node in nodes):
         raise Conflict(
             "a clone needs the overlay network for its isolation, and no node has it. To run it without isolation,"

@@ -20,7 +20,7 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.versions import Versioned, version_id
-from consensus.queries.authors import find_author_rights
+from consensus.queries.authors import find_author_permissions
 from consensus.queries.data_uses import list_data_mounts
 from consensus.store.state import State
 
@@ -28,7 +28,7 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 
-class Keys(Protocol):
+class DecryptionDeps(Protocol):
     """The subset of `Deps` that is needed for decryption."""
 
     @property
@@ -42,7 +42,12 @@ class Keys(Protocol):
 
 
 def collect_contents(
-    keys: Keys, state: State, namespace: str, objects: ReplacedObjects | None = None, *, is_strict: bool = True
+    keys: DecryptionDeps,
+    state: State,
+    namespace: str,
+    objects: ReplacedObjects | None = None,
+    *,
+    is_strict: bool = True,
 ) -> StackContents:
     """Return a namespace's contents. If given, `objects` are saved instead of its stack's current deploy.
 
@@ -91,14 +96,16 @@ def collect_contents(
     return save_git_variables(state, keys.secret_values.open, contents, records.get(SETTINGS_SECRET))
 
 
-def read_value(keys: Keys, state: State, row: Versioned, number: int) -> bytes:
+def read_value(keys: DecryptionDeps, state: State, row: Versioned, number: int) -> bytes:
     """Return the plaintext of one version of a secret or config file. Raises SecretUnavailable."""
     if isinstance(row, Secret):
         return keys.secret_values.open(state, row.name, number)
     return state.config_versions[version_id(row.name, number)].content
 
 
-def _save_data(keys: Keys, state: State, row: Versioned, numbers: list[int]) -> SavedData:
-    versions = (SavedVersion(n, read_value(keys, state, row, n), find_author_rights(state, row, n)) for n in numbers)
+def _save_data(keys: DecryptionDeps, state: State, row: Versioned, numbers: list[int]) -> SavedData:
+    versions = (
+        SavedVersion(n, read_value(keys, state, row, n), find_author_permissions(state, row, n)) for n in numbers
+    )
     saved = SavedData(versions=tuple(versions), description=row.description, labels=row.labels)
     return replace(saved, type=row.type, host=row.host, username=row.username) if isinstance(row, Secret) else saved

@@ -105,11 +105,11 @@ async def _prepare_local(call: Call, stack: str, local: LocalPoint) -> Restore:
         source=RestoreSource(stack=stack, at_s=local.at_s),
         contents=contents,
         volumes=[VolumeRestore(name=name, source="snapshot", origin=key) for name, key in local.snapshots.items()],
-        warnings=[*restored.warnings, *_warn(call.state, contents, local)],
+        warnings=[*restored.warnings, *_warn_about_partial_rollback(call.state, contents, local)],
     )
 
 
-def _warn(state: State, contents: StackContents, local: LocalPoint) -> Iterator[str]:
+def _warn_about_partial_rollback(state: State, contents: StackContents, local: LocalPoint) -> Iterator[str]:
     yield from (f"volume {name} keeps its current data: {reason}" for name, reason in local.missing.items())
     for name, _ in list_uncovered(state, contents.namespace):
         if name not in local.missing:

@@ -19,17 +19,17 @@ from runtime.container_access import GatewayError
 from runtime.images.node import FIND
 from runtime.tasks.image_pulls import ImageRequest
 
-_OUTCOME = "unless that changes, the restore fails and changes nothing"
+_FAILURE_WARNING = "unless that changes, the restore fails and changes nothing"
 
 
-async def warn_of_obstacles(call: Call, row: Restore, *, asks_registries: bool, stored: Collection[str]) -> list[str]:
+async def warn_about_blockers(call: Call, row: Restore, *, asks_registries: bool, stored: Collection[str]) -> list[str]:
     """Return warnings if the restored stack could not be started.
 
     If `asks_registries`, also check that each image not in `stored` is available, which takes one request per image.
     """
     obstacle, pulls = await trio.to_thread.run_sync(call.deps.foresee_restore, call.state, row)
     if obstacle:
-        return [f"{obstacle}; {_OUTCOME}"]
+        return [f"{obstacle}; {_FAILURE_WARNING}"]
     warnings = []
 
     async def find(node_id: str, request: ImageRequest) -> None:
@@ -51,7 +51,7 @@ async def warn_of_obstacles(call: Call, row: Restore, *, asks_registries: bool, 
     return sorted(warnings)
 
 
-def warn_of_lost_nodes(state: State, row: Restore) -> Iterator[str]:
+def warn_about_lost_nodes(state: State, row: Restore) -> Iterator[str]:
     for key in filter(state.volumes.__contains__, sorted(make_restore_scope(state, row).volumes)):
         node = state.nodes.get(state.volumes[key].node_id or "")
         if node is not None and node.status is NodeStatus.LOST:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied
 from consensus.model.backup_selection import list_patterns, make_filter, overlaps, split_choice
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.path_patterns import PatternError
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import PathRestore, VolumeRestore
@@ -32,8 +32,10 @@ def plan_paths(
 ) -> tuple[PathRestore, ...]:
     """Plan the restore of each host path in `choices`. Raises InvalidRequest and Conflict."""
     entries, planned = {each.host_path: each for each in point.volumes if each.host_path}, []
-    mounted = {normal(path) for spec in contents.workloads for path in spec.host_paths}
-    mounted.update(normal(each.path) for each in contents.volumes.values() if each.type == "hostpath" and each.path)
+    mounted = {normalize_path(path) for spec in contents.workloads for path in spec.host_paths}
+    mounted.update(
+        normalize_path(each.path) for each in contents.volumes.values() if each.type == "hostpath" and each.path
+    )
     for choice in choices:
         path = split_choice(choice)[1]
         if (entry := entries.get(path)) is None or path not in mounted | map_mounted(state, point.name).keys():
@@ -72,11 +74,13 @@ def _list_keeps(entry: VolumeEntry, present: tuple[str, ...]) -> tuple[tuple[str
     return keeps
 
 
-def warn_of_paths(state: State, point: RecoveryPoint, paths: Sequence[PathRestore]) -> Iterator[str]:
+def warn_about_paths(state: State, point: RecoveryPoint, paths: Sequence[PathRestore]) -> Iterator[str]:
     for path in sorted({each.host_path for each in point.volumes} - {"", *(each.path for each in paths)}):
         yield f"host path {path} is in the recovery point, but only `--host-path {path}` restores it"
     for each in paths:
-        sources = (path for path in state.list_terms(lookups.SPECS_BY_HOST_PATH) if overlaps(normal(path), each.path))
-        keys = state.find(lookups.SPECS_BY_HOST_PATH, *(path for path in sources if normal(path) != "/"))
+        sources = (
+            path for path in state.list_terms(lookups.SPECS_BY_HOST_PATH) if overlaps(normalize_path(path), each.path)
+        )
+        keys = state.find(lookups.SPECS_BY_HOST_PATH, *(path for path in sources if normalize_path(path) != "/"))
         if others := sorted({state.specs[key].namespace for key in keys} - {point.name}):
             yield f"host path {each.path} is also mounted by {', '.join(others[:10])}, which this restore does not stop"

@@ -9,19 +9,21 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest
-from api.restores.submission import FoundPoint
+from api.restores.submission import LoadedRecoveryPoint
 from api.specs import image_pins
 from consensus.model.app_spec import AppSpec
 from consensus.model.image import ImageFound, digest_in, pinned
 from consensus.model.job import JobSpec
 from consensus.model.side_container import SideContainer
-from consensus.queries.backup_images import list_outside_images
+from consensus.queries.backup_images import list_external_images
 
 W = TypeVar("W", AppSpec, JobSpec)
 C = TypeVar("C", AppSpec, JobSpec, SideContainer)
 
 
-async def replace_images(call: Call, found: FoundPoint, given: Mapping[str, str], *, pull: bool) -> FoundPoint:
+async def replace_images(
+    call: Call, found: LoadedRecoveryPoint, given: Mapping[str, str], *, pull: bool
+) -> LoadedRecoveryPoint:
     """Return the recovery point with images replaced in its specs, and a warning for each. Raises ApiError.
 
     Args:
@@ -37,7 +39,7 @@ async def replace_images(call: Call, found: FoundPoint, given: Mapping[str, str]
         raise InvalidRequest(f"images: expected a service of the recovery point ({names}), got {unknown[0][:80]!r}")
     tags = {}
     if pull:
-        unstored = set(list_outside_images(contents)) - {each.name for each in found.point.engine_images}
+        unstored = set(list_external_images(contents)) - {each.name for each in found.point.engine_images}
         doubtful = {
             key: name for key, name in used.items() if name in unstored and digest_in(name) and key not in given
         }
@@ -56,7 +58,7 @@ async def replace_images(call: Call, found: FoundPoint, given: Mapping[str, str]
         return replace(one, image=wanted[key], image_digest=new.digest, image_architectures=new.architectures)
 
     def change_all(spec: W) -> W:
-        return change(spec.name, spec).with_sides(lambda side: change(f"{spec.name}/{side.name}", side))
+        return change(spec.name, spec).map_side_containers(lambda side: change(f"{spec.name}/{side.name}", side))
 
     apps = {name: change_all(spec) for name, spec in contents.apps.items()}
     jobs = {name: change_all(spec) for name, spec in contents.jobs.items()}

@@ -10,7 +10,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.misplaced_data import find_misplaced, has_referring_directory, move_back
+from consensus.model.misplaced_data import find_misplaced, has_secret_in_data_directory, move_back
 from consensus.model.mounts import DataMount
 from consensus.model.side_container import SideContainer
 from consensus.model.stack_contents import StackContents
@@ -35,6 +35,6 @@ def repair_directories(contents: StackContents) -> tuple[StackContents, list[str
         )
         return move_back(container, found)
 
-    damaged = {name: spec for name, spec in contents.apps.items() if has_referring_directory(spec)}
-    apps = {name: repair(spec).with_sides(repair) for name, spec in damaged.items()}
+    damaged = {name: spec for name, spec in contents.apps.items() if has_secret_in_data_directory(spec)}
+    apps = {name: repair(spec).map_side_containers(repair) for name, spec in damaged.items()}
     return replace(contents, apps={**contents.apps, **apps}), warnings

@@ -11,7 +11,7 @@ from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.stack_contents import StackContents
 from consensus.store.state import State
 
-FRESH_S = 7 * 86400.0
+FRESH_DEPLOY_WINDOW_S = 7 * 86400.0
 """For this long after a new deploy, its data may be a mere placeholder for data that has yet to be restored."""
 
 
@@ -20,11 +20,13 @@ def has_same_owner(state: State, point: RecoveryPoint) -> bool:
     return point.tenant == state.tenant_by_namespace.get(point.name, "")
 
 
-def explain_doubt(point: RecoveryPoint, contents: StackContents, newest_first: Sequence[RecoveryPoint]) -> str:
+def explain_ambiguous_point(
+    point: RecoveryPoint, contents: StackContents, newest_first: Sequence[RecoveryPoint]
+) -> str:
     """Explain why the user must choose between `point` and the stack's earlier data, or return "" if it is safe."""
     volumes = [contents.volumes[each.name] for each in point.volumes if not each.host_path]
     began_s = min((each.created_at_s for each in volumes), default=point.at_s)
-    if any(each.restored_line for each in volumes) or point.at_s - began_s > FRESH_S:
+    if any(each.restored_line for each in volumes) or point.at_s - began_s > FRESH_DEPLOY_WINDOW_S:
         return ""
     earlier = next((each for each in newest_first if each.complete and each.volumes and each.at_s < began_s), None)
     if earlier is None or not any(each.name in contents.volumes for each in earlier.volumes):

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.settings_store import DESCRIPTION, SettingsStore, find_git_config, open_store, plan_view
 from api.dispatch.call import Call
 from api.http.errors import Conflict, Unavailable
@@ -41,7 +41,7 @@ def save_git_variables(
     return contents
 
 
-def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tuple[StackContents, list[Planned]]:
+def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tuple[StackContents, list[PlannedChange]]:
     """Return `contents` with the settings in the stack's current storage format, and any pipeline variable update.
 
     If no settings were saved, the current ones are removed, because the restored services lack them. Raises ApiError.
@@ -60,7 +60,7 @@ def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tupl
     view = plan_view(call.state, stack, settings, contents.secrets)
     if saved is not None or store.row is not None or view:
         contents = _put_data(contents, store.encode(settings), call.author.rights)
-    return contents, [Planned("pipeline", stack, "update", operation) for operation in view.values()]
+    return contents, [PlannedChange("pipeline", stack, "update", operation) for operation in view.values()]
 
 
 def put_settings(contents: StackContents, settings: StackSettings, rights: AuthorRights) -> StackContents:

@@ -13,16 +13,16 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.admission.data_placement import require_place
+from api.admission.data_placement import require_allowed_node
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
 from api.dispatch.repositories import use_repository
 from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
 from api.resources.names import get_read_need
 from api.restores.contents import collect_contents
-from api.restores.forecast import warn_of_lost_nodes, warn_of_obstacles
-from api.restores.selection import explain_doubt, has_same_owner
-from api.restores.swap import SwapPlan, rehearse_swap
+from api.restores.forecast import warn_about_blockers, warn_about_lost_nodes
+from api.restores.selection import explain_ambiguous_point, has_same_owner
+from api.restores.swap import SwapPlan, dry_run_swap
 from consensus.commands import AnyCommand, BeginRestore
 from consensus.log.features import RESTORES
 from consensus.model.ownership import Person
@@ -34,21 +34,21 @@ from consensus.model.stack_contents import StackContents, decode_contents, seal_
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.outcomes import refuse_level
 from consensus.queries.architectures import find_architecture, warn_of_restore
-from consensus.queries.backup_images import describe_gaps, list_outside_images
+from consensus.queries.backup_images import describe_gaps, list_external_images
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.restore_progress import SYSTEM
 from consensus.queries.restores import find_newest_restore, find_volume, has_data, list_point_volumes
 from consensus.queries.stack_history import describe_reverted_deploys
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 from consensus.store.state import State
 from runtime.backups.clusters.choice import read_choice
 
-_CHECK_S = 10.0
-_REPLACE_DATA = Need(Access.OPERATE, "volumes:update")
-_READ_BACKUPS = Need(Access.VIEW, "backups:read")
+_VOLUME_CHECK_TIMEOUT_S = 10.0
+_REPLACE_DATA = RequiredPermission(Access.OPERATE, "volumes:update")
+_READ_BACKUPS = RequiredPermission(Access.VIEW, "backups:read")
 
 
-class FoundPoint(Struct, frozen=True):
+class LoadedRecoveryPoint(Struct, frozen=True):
     """A loaded recovery point, in the form that `submit_restore` takes as arguments.
 
     Attributes:
@@ -69,7 +69,7 @@ def authorise_restore(call: Call, stack: str) -> None:
 
     A restore replaces the stack's data, and gives its containers secrets that may have been deleted since.
     """
-    for need in (SEE_ENV, _REPLACE_DATA, get_read_need("secrets")):
+    for need in (VIEW_ENV, _REPLACE_DATA, get_read_need("secrets")):
         call.identity.authorise_in(need, stack)
     if call.state.feature_level < RESTORES:
         raise translate_refusal(refuse_level(call.state.feature_level, RESTORES))
@@ -83,7 +83,7 @@ async def read_point(
     *,
     salvages: bool = False,
     host_paths: Collection[str] = (),
-) -> FoundPoint:
+) -> LoadedRecoveryPoint:
     """Load the recovery point that `wanted` selects, from the backup policy's repository or that of `access`.
 
     When selecting by time, points that contain all `host_paths` are preferred.
@@ -105,7 +105,7 @@ async def read_point(
                 await repository.check_manifest(point)
             # Checking a large stack's index takes longer than a client waits. The download then detects any missing
             # data.
-            with trio.move_on_after(_CHECK_S):
+            with trio.move_on_after(_VOLUME_CHECK_TIMEOUT_S):
                 if not salvages:
                     await repository.check_volumes(point)
             contents = await trio.to_thread.run_sync(
@@ -116,7 +116,7 @@ async def read_point(
     except msgspec.DecodeError as error:
         raise Conflict(f"the recovery point is invalid, or from a newer version of Hivemind: {error}") from error
     _require_within(contents, stack)
-    is_admin = call.identity.reach(SEE_ENV).everywhere
+    is_admin = call.identity.reach(VIEW_ENV).everywhere
     if contents.tenant != call.state.tenant_by_namespace.get(stack, "") and not is_admin:
         raise PermissionDenied(f"namespace {stack!r} had another owner at that time, so only an admin can restore it")
     local = {name for name, volume in contents.volumes.items() if volume.type == "local"}
@@ -130,13 +130,13 @@ async def read_point(
     warnings = [*_list_gaps(point, contents), *warn_of_restore(point, partial(_list_architectures, call.state, stack))]
     if is_by_time and (alternatives := choice.describe_alternatives(point, visible)):
         warnings.append(alternatives)
-    return FoundPoint(
+    return LoadedRecoveryPoint(
         point,
         contents,
         source,
         volumes,
         (*warnings, *skipped),
-        explain_doubt(point, contents, visible),
+        explain_ambiguous_point(point, contents, visible),
     )
 
 
@@ -158,7 +158,7 @@ def _list_architectures(state: State, stack: str, name: str) -> set[str]:
 
 
 def _list_gaps(point: RecoveryPoint, contents: StackContents) -> Iterator[str]:
-    yield from describe_gaps(point, list_outside_images(contents))
+    yield from describe_gaps(point, list_external_images(contents))
     yield from dict.fromkeys(f"the recovery point: {each.warning}" for each in point.volumes if each.warning)
 
 
@@ -177,7 +177,7 @@ def _require_within(contents: StackContents, stack: str) -> None:
         raise Conflict(f"the recovery point is invalid: it has the contents of namespace {contents.namespace!r}")
 
 
-def add_latest_commits(state: State, found: FoundPoint) -> tuple[VolumeRestore, ...]:
+def add_latest_commits(state: State, found: LoadedRecoveryPoint) -> tuple[VolumeRestore, ...]:
     """Return the volume restores, set to replay the WAL archive for databases whose data is lost.
 
     For data that still exists, replaying those commits would repeat the damage that the restore is meant to undo.
@@ -226,20 +226,20 @@ async def begin_restore(
     for each in row.volumes:
         origin = call.state.volumes.get(each.origin) if each.source == "snapshot" else None
         if node_id := each.node_id or (origin and origin.node_id):
-            require_place(call.state, row.stack, node_id)
+            require_allowed_node(call.state, row.stack, node_id)
     newest = find_newest_restore(call.state, row.stack)
     row = replace(row, number=1 if newest is None else newest.number + 1, created_at_s=call.now_s)
-    plan = await rehearse_swap(call, row, [*records, BeginRestore(row)])
-    warnings = (*_warn_of_deploys(call.state, row), *warn_of_lost_nodes(call.state, row), *plan.warnings)
+    plan = await dry_run_swap(call, row, [*records, BeginRestore(row)])
+    warnings = (*_warn_about_deploys(call.state, row), *warn_about_lost_nodes(call.state, row), *plan.warnings)
     row = replace(row, warnings=(*row.warnings, *warnings))
     # These blockers may be resolved before the restore ends, so they are not stored.
-    obstacles = await warn_of_obstacles(call, row, asks_registries=dry_run, stored=stored)
+    obstacles = await warn_about_blockers(call, row, asks_registries=dry_run, stored=stored)
     if not dry_run:
         await run_atomically(call, [], titles=["restore"] * (len(records) + 1), last=[*records, BeginRestore(row)])
     return replace(row, warnings=(*row.warnings, *obstacles)), plan
 
 
-def _warn_of_deploys(state: State, row: Restore) -> Iterator[str]:
+def _warn_about_deploys(state: State, row: Restore) -> Iterator[str]:
     reverted = "" if row.contents is None else describe_reverted_deploys(state, row.stack, row.source.at_s)
     if reverted:
         yield f"this undoes {reverted}"

@@ -15,13 +15,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
-from api.deploy_engine.changes import Planned, plan_changes
+from api.deploy_engine.changes import PlannedChange, plan_changes
 from api.deploy_engine.execution import list_steps
 from api.deploy_engine.reverts import warn_of_lost_routes
 from api.deploy_engine.second_writers import check_writers
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.deps import CertificateRefused
-from api.dispatch.batch import Operation, rehearse, run_atomically
+from api.dispatch.batch import Operation, dry_run_atomically, run_atomically
 from api.dispatch.call import Call
 from api.http.errors import Conflict, translate_refusal
 from api.restores.contents import collect_contents
@@ -43,19 +43,19 @@ from consensus.model.stack_contents import StackContents, seal_contents, unseal_
 from consensus.outcomes import Refusal
 from consensus.queries.restores import is_finished, list_removed
 from consensus.queries.stack_deploys import find_row
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 
-_CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
+_CHANGE_POLICIES = RequiredPermission(Access.OPERATE, "network-policies:update")
 _VOLUME_FIELDS = ("type", "size", "labels", "path", "server", "filesystem", "mount_options", "without_quota")
 
 
 class SwapPlan(Struct, frozen=True):
-    changes: list[Planned]
+    changes: list[PlannedChange]
     warnings: list[str]
 
 
-async def rehearse_swap(call: Call, row: Restore, begin: Sequence[AnyCommand] = ()) -> SwapPlan:
+async def dry_run_swap(call: Call, row: Restore, begin: Sequence[AnyCommand] = ()) -> SwapPlan:
     """Dry-run the swap: raise the ApiError that it would raise, but change nothing.
 
     `begin` holds the commands that store a new restore's row.
@@ -63,7 +63,9 @@ async def rehearse_swap(call: Call, row: Restore, begin: Sequence[AnyCommand] = 
     first: list[AnyCommand] = [*begin, BeginSwap(row.id, row.version)]
     plan = await _plan(call, row, first)
     steps = list_steps(plan.changes)
-    await rehearse(call, [each for _, each in steps], [title for title, _ in steps], applied=True, first=first)
+    await dry_run_atomically(
+        call, [each for _, each in steps], [title for title, _ in steps], applied=True, first=first
+    )
     return plan
 
 
@@ -133,7 +135,7 @@ class _Planner:
             self._preview(command)
         deletions = list(self._plan_deletions())
         values = ValuePlan(self._call.deps, self._state, self._contents, self._call.author.rights)
-        wanted = Wanted(
+        wanted = DesiredObjects(
             apps={spec.name: values.renumber(spec) for spec in self._list_apps()},
             jobs={spec.name: values.renumber(spec) for spec in self._list_jobs()},
             policies=self._choose_policies(),
@@ -145,14 +147,14 @@ class _Planner:
             notes=(),
             pins=True,
         )
-        changes = [*deletions, *self._plan_volumes(), *values.changes, *self._plan_own_services()]
+        changes = [*deletions, *self._plan_volumes(), *values.changes, *self._plan_standalone_services()]
         planned = list(plan_changes(self._state, self._stack, wanted))
         self._warnings += check_writers(self._call.state, self._stack, [*deletions, *planned])
         self._warnings += warn_of_lost_routes(self._call.state, self._stack, [*deletions, *planned], "restore")
         for each in planned:
             if (each.kind, each.verb) == ("app", "none") and values.renews(wanted.apps[each.name]):
                 update = self._request("PUT", f"/apps/{each.name}", wanted.apps[each.name])
-                changes.append(Planned("app", each.name, "update", update))
+                changes.append(PlannedChange("app", each.name, "update", update))
             elif each.verb not in ("none", "run"):
                 changes.append(each.complete_body(lambda spec: spec))
         changes += self._plan_service_settings()
@@ -161,7 +163,7 @@ class _Planner:
         self._warnings += self._contents.warnings
         return SwapPlan(changes, [*self._warnings, *values.warnings])
 
-    def _plan_deletions(self) -> Iterator[Planned]:
+    def _plan_deletions(self) -> Iterator[PlannedChange]:
         """Plan the deletion of the objects that the restore removes, or cannot update in place.
 
         The latter are apps that become jobs, jobs that become apps, and apps whose mode changes.
@@ -170,14 +172,14 @@ class _Planner:
         for name, app in map_rows(self._state, "apps", self._stack).items():
             if name in removed or name in wanted.jobs or wanted.apps.get(name, app.spec).mode != app.spec.mode:
                 self._preview(DeleteApp(app.name))
-                yield Planned("app", name, "delete", self._request("DELETE", f"/apps/{name}"))
+                yield PlannedChange("app", name, "delete", self._request("DELETE", f"/apps/{name}"))
         for name, job in map_rows(self._state, "jobs", self._stack).items():
             if name in removed or name in wanted.apps:
                 self._preview(DeleteJob(job.name))
-                yield Planned("job", name, "delete", self._request("DELETE", f"/jobs/{name}"))
+                yield PlannedChange("job", name, "delete", self._request("DELETE", f"/jobs/{name}"))
         for name, policy in map_rows(self._state, "network_policies", self._stack).items():
             if STACK_LABEL in policy.labels and name not in wanted.policies and self._may_change_policies:
-                yield Planned(
+                yield PlannedChange(
                     "network-policy", name, "delete", Operation("DELETE", f"/security/network-policies/{name}")
                 )
 
@@ -225,7 +227,7 @@ class _Planner:
                 self._warnings.append(f"job {name} is suspended, so that it does not run a second time")
             yield replace(spec, suspended=True) if would_run else spec
 
-    def _plan_volumes(self) -> Iterator[Planned]:
+    def _plan_volumes(self) -> Iterator[PlannedChange]:
         """Plan the creation of the missing volumes. Existing volumes keep their settings."""
         for name, volume in self._contents.volumes.items():
             if self._find("volumes", name) is not None:
@@ -238,14 +240,14 @@ class _Planner:
                 body |= {"copies": policy.copies, "pooled": policy.pooled, "failover": policy.failover}
                 body["max_loss"] = policy.max_loss_s
                 body["sync_interval"] = min(policy.sync_interval_s, policy.max_sync_interval_s)
-            yield Planned("volume", name, "create", self._request("POST", "/volumes/create", body))
+            yield PlannedChange("volume", name, "create", self._request("POST", "/volumes/create", body))
 
-    def _plan_own_services(self) -> Iterator[Planned]:
+    def _plan_standalone_services(self) -> Iterator[PlannedChange]:
         for name, service in self._contents.services.items():
             if service.own and self._find("services", name) is None:
-                yield Planned("service", name, "create", self._request("POST", "/services", {"name": name}))
+                yield PlannedChange("service", name, "create", self._request("POST", "/services", {"name": name}))
 
-    def _plan_service_settings(self) -> Iterator[Planned]:
+    def _plan_service_settings(self) -> Iterator[PlannedChange]:
         """Plan the updates of service settings. They come last, because apps create services, and weights name apps."""
         present = dict(list_services(self._state, self._stack))
         served = {
@@ -258,4 +260,4 @@ class _Planner:
             values = ((field, getattr(service, field)) for field in ServiceChange.__struct_fields__)
             body = {field: value for field, value in values if value not in (None, getattr(before, field))}
             if body and (service.own or name in served):
-                yield Planned("service", name, "update", self._request("PUT", f"/services/{name}", body))
+                yield PlannedChange("service", name, "update", self._request("PUT", f"/services/{name}", body))

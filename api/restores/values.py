@@ -11,14 +11,14 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.dispatch.batch import RecordWrite
-from api.restores.contents import Keys, read_value
+from api.restores.contents import DecryptionDeps, read_value
 from consensus.log.features import STACK_STATES
 from consensus.model.added_database import applies_password, name_password
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import DataMount
-from consensus.model.ownership import AuthorRights, find_least
+from consensus.model.ownership import AuthorRights, lowest_permission_level
 from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
 from consensus.model.versions import Versioned
@@ -40,7 +40,7 @@ class ValuePlan:
     The permissions recorded for a new version exceed neither `rights` nor those of its original author.
     """
 
-    def __init__(self, keys: Keys, state: State, contents: StackContents, rights: AuthorRights) -> None:
+    def __init__(self, keys: DecryptionDeps, state: State, contents: StackContents, rights: AuthorRights) -> None:
         self._keys, self._state, self._stack, self._rights = keys, state, contents.namespace, rights
         self._numbers: dict[tuple[str, str, int], int] = {}
         self._newest: dict[tuple[str, str], int] = {}
@@ -86,7 +86,7 @@ class ValuePlan:
         mounts = ((table, mount) for table in _ROUTES for mount in data_uses.list_data_mounts(spec, table))
         return any(mount.version is None and (_ROUTES[table][0], mount.name) in written for table, mount in mounts)
 
-    def _plan(self, table: str, name: str, saved: SavedData) -> Iterator[Planned]:
+    def _plan(self, table: str, name: str, saved: SavedData) -> Iterator[PlannedChange]:
         row = find_row(self._state, table, self._stack, name)
         newest, value = (0, None) if row is None else (row.version, self._read(row, row.version))
         if value is not None and (reason := self._explain_keeping(table, name, saved)):
@@ -113,7 +113,7 @@ class ValuePlan:
         if table == "secrets" and name not in self._mounted:
             if saved.type == "registry":
                 return "it holds registry credentials"
-            readers += data_uses.list_further_users(self._state, find_row(self._state, table, self._stack, name).name)
+            readers += data_uses.list_other_users(self._state, find_row(self._state, table, self._stack, name).name)
         return f"{readers[0]} uses it" if readers else ""
 
     def _read(self, row: Versioned, number: int) -> bytes | None:
@@ -123,13 +123,13 @@ class ValuePlan:
         except SecretUnavailable:
             return None
 
-    def _write(self, table: str, name: str, saved: SavedData, version: SavedVersion, *, exists: bool) -> Planned:
+    def _write(self, table: str, name: str, saved: SavedData, version: SavedVersion, *, exists: bool) -> PlannedChange:
         kind, path, creation, field = _ROUTES[table]
         body: dict[str, Any] = {field: base64.b64encode(version.value).decode(), "encoding": "base64"}
         body |= {"description": saved.description, "labels": saved.labels}
         body |= {"host": saved.host, "username": saved.username} if table == "secrets" else {"allow_empty": True}
-        rights, query = find_least(version.author_rights, self._rights), f"?namespace={self._stack}"
+        rights, query = lowest_permission_level(version.author_rights, self._rights), f"?namespace={self._stack}"
         if exists:
-            return Planned(kind, name, "update", RecordWrite("PUT", f"{path}/{name}{query}", body, rights))
+            return PlannedChange(kind, name, "update", RecordWrite("PUT", f"{path}/{name}{query}", body, rights))
         body |= {"name": name, "type": saved.type} if table == "secrets" else {"name": name}
-        return Planned(kind, name, "create", RecordWrite("POST", creation + query, body, rights))
+        return PlannedChange(kind, name, "create", RecordWrite("POST", creation + query, body, rights))

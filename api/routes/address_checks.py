@@ -11,7 +11,7 @@ from api.deps import Deps
 from api.http.errors import Conflict, InvalidRequest, Unavailable, translate_refusal
 from api.interfaces.cloud_instance import CloudRefusal
 from consensus.model.address import FloatingAddress
-from consensus.model.node import NodeStatus, name_nodes
+from consensus.model.node import NodeStatus, format_node_ids
 from consensus.queries.addresses import check_new_address, list_candidates
 from consensus.store.state import State
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS, ProbeRequest, ProbeResult
@@ -19,7 +19,7 @@ from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS, ProbeReque
 RELEASE_WAIT_S = 10.0
 """How long creating an address waits for a node to release it, in case it was deleted just before."""
 _RELEASE_POLL_S = 0.25
-_MOST_REASONS = 3
+_MAX_REASONS = 3
 
 
 async def check_address(deps: Deps, state: State, row: FloatingAddress) -> list[str]:
@@ -115,6 +115,6 @@ def _join_reasons(reasons: Mapping[str, str]) -> str:
     nodes_by_reason: dict[str, list[str]] = {}
     for node_id, reason in sorted(reasons.items()):
         nodes_by_reason.setdefault(reason, []).append(node_id)
-    texts = [f"{name_nodes(node_ids)}: {reason}" for reason, node_ids in nodes_by_reason.items()]
-    more = [f"and {len(texts) - _MOST_REASONS} more reasons"] if texts[_MOST_REASONS:] else []
-    return "; ".join([*texts[:_MOST_REASONS], *more])
+    texts = [f"{format_node_ids(node_ids)}: {reason}" for reason, node_ids in nodes_by_reason.items()]
+    more = [f"and {len(texts) - _MAX_REASONS} more reasons"] if texts[_MAX_REASONS:] else []
+    return "; ".join([*texts[:_MAX_REASONS], *more])

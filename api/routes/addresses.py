@@ -10,7 +10,7 @@ from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.address_checks import check_address
@@ -22,7 +22,7 @@ from consensus.rights.access import Access
 from consensus.store.tables import get_row_table
 
 _SUBJECT = Subject("addresses", "address")
-ADDRESS = Noun(
+ADDRESS = ResourceType(
     name="FloatingAddress",
     plural="floating_addresses",
     permission="addresses:read",
@@ -105,4 +105,4 @@ ROUTES = (
         subject=_SUBJECT,
     ),
 )
-NOUNS = (ADDRESS,)
+RESOURCE_TYPES = (ADDRESS,)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.dispatch.call import Call
-from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
 from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
@@ -12,7 +12,7 @@ from consensus.commands import CreateAlertReceiver, DeleteAlertReceiver, UpdateA
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.rights.access import Access
 
-ALERT_RECEIVER = declare_plain_noun(
+ALERT_RECEIVER = declare_crud_resource(
     AlertReceiver,
     about="Send alerts to webhooks, chat services, e-mail and Alertmanager.",
     columns={
@@ -39,7 +39,7 @@ async def test_receiver(call: Call) -> Response:
 
 
 ROUTES = (
-    *make_plain_routes(
+    *make_crud_routes(
         ALERT_RECEIVER, CreateAlertReceiver, UpdateAlertReceiver, DeleteAlertReceiver, changes=Access.ADMIN
     ),
     Route(
@@ -53,4 +53,4 @@ ROUTES = (
         replicated=False,
     ),
 )
-NOUNS = (ALERT_RECEIVER,)
+RESOURCE_TYPES = (ALERT_RECEIVER,)

@@ -8,7 +8,7 @@ from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.container import time_or_none
@@ -67,7 +67,7 @@ def alert_item(state: State, alert: Alert) -> AlertItem:
     )
 
 
-ALERT = Noun(
+ALERT = ResourceType(
     name="Alert",
     plural="alerts",
     permission="alerts:read",
@@ -103,4 +103,4 @@ ROUTES = (
         subject=_ALERT,
     ),
 )
-NOUNS = (ALERT,)
+RESOURCE_TYPES = (ALERT,)

@@ -17,7 +17,7 @@ from consensus.rights.access import Access
 from runtime.proxy.access_log import READ_REQUESTS
 from runtime.proxy.handled_request import HandledRequest, RequestQuery
 
-USUAL_LIMIT, MAX_LIMIT = 100, 10_000
+DEFAULT_LIMIT, MAX_LIMIT = 100, 10_000
 
 
 class AppRequest(Struct, frozen=True, kw_only=True):
@@ -65,7 +65,7 @@ async def get_app_requests(call: Call) -> Response:
     query = RequestQuery(
         namespace=app.spec.namespace,
         app=short(name),
-        limit=call.query.integer("limit", least=1, most=MAX_LIMIT) or USUAL_LIMIT,
+        limit=call.query.integer("limit", least=1, most=MAX_LIMIT) or DEFAULT_LIMIT,
         since_s=call.query.time_s("since") or 0.0,
         status=_status(call),
     )
@@ -114,7 +114,7 @@ ROUTES = (
         owner=Subject("apps", "app_name"),
         answer=AppRequests,
         parameters=(
-            Parameter("limit", Kind.INTEGER, f"at most this many, the newest ones; by default {USUAL_LIMIT}"),
+            Parameter("limit", Kind.INTEGER, f"at most this many, the newest ones; by default {DEFAULT_LIMIT}"),
             Parameter("since", Kind.TIME, "those completed after this time: RFC 3339 or unix seconds"),
             Parameter("status", description="only this status, such as 404, or class, such as 5xx"),
             Parameter("node", description="only those that this node answered"),

@@ -11,12 +11,12 @@ from api.deploy_engine.second_writers import warn_of_second_writer
 from api.deps import PlannedReplica
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
-from api.events.feed import Filter, all_remembered
+from api.events.feed import Filter, list_all_stored_events
 from api.http.errors import Conflict, InternalError, PermissionDenied, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.specs import image_pins
@@ -24,7 +24,7 @@ from api.specs.anonymous_data import warn_of_loss
 from api.specs.app_updates import pin_images, update
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
-from api.specs.identical_images import keep_identical
+from api.specs.identical_images import keep_digests_if_identical
 from api.specs.kept_images import RunningImages, is_from_catalog
 from api.views.app import AppDetail, AppItem, app_detail, app_item
 from api.views.stack import find_files_secret
@@ -37,7 +37,7 @@ from consensus.model.image import known_digest
 from consensus.model.namespace import qualified, short
 from consensus.outcomes import Deployed, Refusal, Scaled
 from consensus.queries.endings import count_replicas_at_start, is_stopped
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 from consensus.store.tables import find_namespace
 
 
@@ -92,7 +92,7 @@ class NameBody(Struct, frozen=True, forbid_unknown_fields=True):
     name: str
 
 
-APP = Noun(
+APP = ResourceType(
     name="App",
     plural="apps",
     permission="apps:read",
@@ -103,7 +103,7 @@ APP = Noun(
     ),
     listing=Listing("apps", AppItem),
     type=AppDetail,
-    env_need=SEE_ENV,
+    env_need=VIEW_ENV,
     strings={"service": "service_name"},
     hidden=frozenset({"containers"}),
 )
@@ -148,11 +148,11 @@ async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: b
     call.require(spec.namespace)
     before = call.state.apps.get(call.resolve_key("apps", qualified(spec.namespace, spec.name))) if updates else None
     if before is None:
-        await call.rehearse(DeployApp(spec))
+        await call.perform_dry_run(DeployApp(spec))
     else:
         call.identity.authorise_in(_TO_UPDATE, spec.namespace)
         change = Change(spec=replace(spec, name=before.name))
-        await call.rehearse(CreateDeployment(app=before.name, change=change, execute=True))
+        await call.perform_dry_run(CreateDeployment(app=before.name, change=change, execute=True))
     plan = call.deps.plan_deploy
     planned = await plan(spec, call.reach.namespaces, updates)
     if isinstance(planned, Refusal):
@@ -200,7 +200,7 @@ async def start_app(call: Call) -> Response:
 async def _recall_replicas(call: Call, app: App) -> int:
     """Recover an app's replica count from before a stop that an earlier version did not record."""
     wanted = Filter.of(call.state, call.reach, ["app_scaled"], [f"app/{app.spec.namespace}/{short(app.name)}"])
-    events = await all_remembered(call.deps.replica, wanted, since=None)
+    events = await list_all_stored_events(call.deps.replica, wanted, since=None)
     numbers = [int(event.data["previous_replicas"]) for event in reversed(events) if event.type == "app_scaled"]
     # Old events are pruned, so fall back to the deployed revision.
     return next(filter(None, numbers), call.state.specs[app.name, app.revision].replicas or 1)
@@ -241,7 +241,7 @@ async def _deploy_newer_image(call: Call, name: str) -> bool:
         return False
     pins = await image_pins.refresh(call, [spec], namespace, is_for_all=False)
     running = RunningImages(call.state, [app.spec])
-    spec = await keep_identical(call, spec, running.pin(spec, pins.resolved), app.spec)
+    spec = await keep_digests_if_identical(call, spec, running.pin(spec, pins.resolved), app.spec)
     call.warnings += [*pins.warnings, *running.warnings]
     if spec.image_digest in ("", app.spec.image_digest):
         return False
@@ -267,7 +267,7 @@ _UPDATE = Parameter("update", Kind.BOOLEAN, "update the app if it exists, as `PU
 _HAVE_DUMP = Parameter(
     "have_dump", Kind.BOOLEAN, "also stop a database that writes outside its volume, which deletes that data"
 )
-_TO_UPDATE = Need(Access.OPERATE, "apps:update")
+_TO_UPDATE = RequiredPermission(Access.OPERATE, "apps:update")
 ROUTES = (
     Route(
         method="POST",
@@ -326,4 +326,4 @@ ROUTES = (
         answer=Message,
     ),
 )
-NOUNS = (APP,)
+RESOURCE_TYPES = (APP,)

@@ -18,11 +18,11 @@ from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
-_LISTING_S = 20.0
+_LISTING_TIMEOUT_S = 20.0
 """Timeout for listing the archive. The restore does not need it, so a slow target must not delay it for long."""
 
 
-async def describe_archive_reach(call: Call, volume: Volume, spec: BackupSpec, backup: str, node_id: str) -> str:
+async def describe_newer_wal_archive(call: Call, volume: Volume, spec: BackupSpec, backup: str, node_id: str) -> str:
     """Return a hint if node `node_id` finds archived commits that are newer than `backup`, or else "".
 
     Call this before the restore, because afterwards the archive also contains the restored data.
@@ -34,7 +34,7 @@ async def describe_archive_reach(call: Call, volume: Volume, spec: BackupSpec, b
     if not list_readable_archives(state, database.data):
         return ""
     found = None
-    with trio.move_on_after(_LISTING_S):
+    with trio.move_on_after(_LISTING_TIMEOUT_S):
         try:
             found = await call.deps.nodes.call(node_id, RANGES, database.app)
         except VolumeError as error:

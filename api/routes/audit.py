@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from api.dispatch.noun_routes import make_list_route
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from consensus.encoding.timestamp import format_utc
 from consensus.model.audit import AuditRecord
 from consensus.model.quantity import is_count
@@ -62,7 +62,7 @@ def audit_item(record: AuditRecord) -> AuditItem:
     )
 
 
-AUDIT_RECORD = Noun(
+AUDIT_RECORD = ResourceType(
     name="AuditRecord",
     plural="audit",
     permission="audit:read",
@@ -75,4 +75,4 @@ AUDIT_RECORD = Noun(
 
 
 ROUTES = (make_list_route(AUDIT_RECORD, "/audit", "audit.list_records", "List the audit log."),)
-NOUNS = (AUDIT_RECORD,)
+RESOURCE_TYPES = (AUDIT_RECORD,)

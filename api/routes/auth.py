@@ -19,7 +19,7 @@ from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from api.http.responses import Message, Response
 from api.http.times import parse_time
 from api.resources.listing import Listing
-from api.resources.noun import Noun, ReadContext
+from api.resources.noun import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes import delegation
 from api.routes.second_factor_checks import Code, check_login_code
@@ -35,10 +35,10 @@ from consensus.model.quantity import Duration, duration_s
 from consensus.model.user import ApiKey, Role, User, trace_lineage
 from consensus.queries.second_factors import find_second_factor, must_enrol
 from consensus.rights import grants
-from consensus.rights.access import NAMESPACED, ROLE_ACCESS, Access, Need
+from consensus.rights.access import NAMESPACED, ROLE_ACCESS, Access, RequiredPermission
 from consensus.store.state import State
 
-_MOST_SERVERS = 10
+_MAX_SERVERS = 10
 MAX_GENERATIONS = 16
 """The maximum length of a chain of API keys that created each other.
 
@@ -145,7 +145,7 @@ class KeyAnswer(KeyItem, frozen=True, kw_only=True):
     message: str
 
 
-API_KEY = Noun(
+API_KEY = ResourceType(
     name="ApiKey",
     plural="api_keys",
     permission="",
@@ -153,7 +153,7 @@ API_KEY = Noun(
     order=lambda state: sorted(state.api_keys, key=lambda i: (state.api_keys[i].name, i)),
     item=lambda context, key: key_item(context.state.api_keys[key]),
     listing=Listing("api_keys", KeyItem),
-    visible=lambda context, key: may_see_key(context, context.state.api_keys[key]),
+    visible=lambda context, key: may_view_key(context, context.state.api_keys[key]),
     access=Access.SELF,
 )
 
@@ -199,7 +199,7 @@ def start_session(call: Call, user: User, login: str, *, longest_s: float = math
 def _list_servers(state: State) -> list[str]:
     """Return the API URLs of the oldest members. They are the least likely to be removed, unlike node pool machines."""
     members = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT)
-    oldest = sorted(members, key=lambda node: (node.joined_at_s, node.id))[:_MOST_SERVERS]
+    oldest = sorted(members, key=lambda node: (node.joined_at_s, node.id))[:_MAX_SERVERS]
     return [format_origin("https", node) for node in oldest]
 
 
@@ -245,7 +245,7 @@ def key_item(key: ApiKey) -> KeyItem:
     )
 
 
-def may_see_key(context: ReadContext, key: ApiKey) -> bool:
+def may_view_key(context: ReadContext, key: ApiKey) -> bool:
     """Return whether the client may see and revoke `key`.
 
     Users see their own keys, and admins see all keys. A client that uses an API key sees that key and its descendants.
@@ -259,7 +259,7 @@ def may_see_key(context: ReadContext, key: ApiKey) -> bool:
         return True
     end_s = identity.key_expires_at_s
     outlasts = end_s is not None and (key.expires_at_s is None or key.expires_at_s > end_s)
-    return not outlasts and all(each.id != key.id for each in identity.keys) and identity.has_all_rights_of_user
+    return not outlasts and all(each.id != key.id for each in identity.keys) and identity.has_all_user_permissions
 
 
 async def create_key(call: Call) -> Response:
@@ -269,7 +269,7 @@ async def create_key(call: Call) -> Response:
         raise PermissionDenied(f"this API key ends a chain of {MAX_GENERATIONS} keys that created each other: log in")
     role = body.role or identity.role or _find_role_of_groups(identity)
     is_bound = call.state.feature_level >= BOUND_CREDENTIALS
-    key_id, shown, secret_hash = api_keys.mint(repeatable_seed(call, "api-key"))
+    key_id, shown, secret_hash = api_keys.create_key(repeatable_seed(call, "api-key"))
     key = ApiKey(
         id=key_id,
         name=body.name,
@@ -316,7 +316,7 @@ def _authorise_key(call: Call, key: ApiKey) -> None:
         raise PermissionDenied(
             f"an API key cannot allow more than its user: {identity.username} has {held}, not {key.role}"
         )
-    delegation.require_rights(call, grant, of_user, what=f"a key of role {key.role}")
+    delegation.require_permissions(call, grant, of_user, what=f"a key of role {key.role}")
 
 
 def _narrows(grant: grants.Grant, role: str) -> bool:
@@ -325,7 +325,7 @@ def _narrows(grant: grants.Grant, role: str) -> bool:
     An example is read-only access to a tenant.
     """
     verb = "read" if role == Role.VIEWER else "update"
-    needs = (Need(ROLE_ACCESS[Role(role)], f"{resource}:{verb}") for resource in NAMESPACED)
+    needs = (RequiredPermission(ROLE_ACCESS[Role(role)], f"{resource}:{verb}") for resource in NAMESPACED)
     return role != Role.ADMIN and any(not grant.reach(need).nowhere for need in needs)
 
 
@@ -362,7 +362,7 @@ async def delete_key(call: Call) -> Response:
     """Revoke an API key, and the keys and join tokens that were created with it."""
     key_id = call.path["key_id"]
     key = call.state.api_keys.get(key_id)
-    if key is None or not may_see_key(call.read_context, key):
+    if key is None or not may_view_key(call.read_context, key):
         raise NotFound(f"there is no API key {key_id!r}")
     keys = call.state.api_keys
     others = sorted(keys[each].name for each in find_with_descendants(call.state, {key_id}) - {key_id})
@@ -425,4 +425,4 @@ ROUTES = (
         answer=Message,
     ),
 )
-NOUNS = (API_KEY,)
+RESOURCE_TYPES = (API_KEY,)

@@ -100,7 +100,7 @@ def _merge_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
     return settings
 
 
-def _authorise_key(call: Call) -> None:
+def _require_all_permissions(call: Call) -> None:
     """Require every permission, since the repository's passphrase exposes all the cluster's data, secrets and keys.
 
     Also raises Conflict if the cluster is only a rehearsal of a recovery.
@@ -121,16 +121,16 @@ async def init_backups(call: Call) -> Response:
 
     This creates or opens the repository, tests it from all nodes, and sends all future backups to it.
     """
-    _authorise_key(call)
+    _require_all_permissions(call)
     body, known = await call.decode_body(BackupPolicyBody), call.state.backup_policy
     target, secret_key = read_target(call, body.target)
     command = SetBackupPolicy(RepositoryAccess(target=target, key_sealed=b""), "", _merge_settings(call, body))
-    await call.rehearse(command)
+    await call.perform_dry_run(command)
     try:
         with fail_fast():
             if known is not None and known.exposed_to:
                 await _refuse_exposed(call, known, target, secret_key, body.passphrase)
-            repository, warnings = await _provide_repository(call, target, secret_key, body.passphrase)
+            repository, warnings = await _create_or_open_repository(call, target, secret_key, body.passphrase)
             warnings += await _describe_protection(repository)
     except WrongPassphrase as error:
         raise InvalidRequest(f"passphrase: {error}") from error
@@ -151,7 +151,7 @@ async def init_backups(call: Call) -> Response:
         else:
             warnings.append(f"the earlier recovery points stay in {place}; `hivemind backup restore --from` reads them")
     if known is not None and known.exposed_to:
-        warnings += _warn_of_exposure(call, known, target)
+        warnings += _warn_about_exposure(call, known, target)
     if isinstance(target, DirectoryTarget):
         warnings.append("a directory is lost with its machine, unless it is mounted from elsewhere or copied there")
     return Response(view_policy(call.state, _require_policy(call), call.now_s, warnings))
@@ -183,7 +183,7 @@ async def _refuse_exposed(
                 raise InvalidRequest(f"passphrase: expected a new one, because node {node} may know this one")
 
 
-def _warn_of_exposure(call: Call, known: BackupPolicy, target: Target) -> Iterator[str]:
+def _warn_about_exposure(call: Call, known: BackupPolicy, target: Target) -> Iterator[str]:
     if exposure := explain_exposure(call.state):
         yield exposure
     if isinstance(old := known.access.target, S3Target):
@@ -219,7 +219,7 @@ def read_target(call: Call, given: DirectoryTarget | S3Body, field: str = "targe
     return target, secret_key
 
 
-async def _provide_repository(
+async def _create_or_open_repository(
     call: Call, target: Target, secret_key: str | None, passphrase: str
 ) -> tuple[Repository, list[str]]:
     """Create the repository or open the existing one, and return it with warnings. Raises StoreError."""
@@ -234,7 +234,7 @@ async def _provide_repository(
             await repository.probe()
         except DeletionRefused:
             repository.is_append_only = True
-        await repository.admit_restic(passphrase)
+        await repository.enable_restic_access(passphrase)
     if set(await repository.list_incarnations()) <= {cluster.id, *cluster.earlier_ids}:
         return repository, []
     return repository, [
@@ -282,7 +282,7 @@ async def delete_backup_policy(call: Call) -> Response:
 
 async def change_backup_passphrase(call: Call) -> Response:
     """Change the backup repository's passphrase. This applies to all its recovery points."""
-    _authorise_key(call)
+    _require_all_permissions(call)
     body = await call.decode_body(PassphraseBody)
     with use_repository(call) as repository:
         if repository.is_append_only:

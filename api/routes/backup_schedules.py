@@ -16,10 +16,10 @@ from api.http.errors import InternalError, InvalidRequest
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.earlier_backups import warn_of_earlier_backups
+from api.routes.earlier_backups import warn_about_earlier_backups
 from api.routes.volume_data import MEDIA_TYPES, choose_data_node
 from api.views.backup import (
     BackupScheduleDetail,
@@ -55,10 +55,8 @@ from consensus.queries.namespaces import map_namespaces
 from consensus.queries.waits import find_awaited_by_backup
 from consensus.rights.access import Access
 from consensus.store.names import find_or_make_key
-from runtime.volumes.backups.names import explain_doubt, list_candidates, parse_name
-from runtime.volumes.gateway import (
-    STORED,
-)
+from runtime.volumes.backups.names import explain_ambiguity, list_restore_candidates, parse_name
+from runtime.volumes.gateway import LIST_STORED_BACKUPS
 
 
 class StoredItem(Struct, frozen=True):
@@ -120,7 +118,7 @@ def _is_guarded(call: Call, given: S3Body, known: BackupSpec | None) -> bool:
     return before.guarded or (moves and not call.author.may_change_nodes)
 
 
-def _lacks_only_mark(call: Call, passphrase: str, sealed: bytes | None) -> bool:
+def _differs_only_by_bom(call: Call, passphrase: str, sealed: bytes | None) -> bool:
     """Return whether `passphrase` equals the stored passphrase apart from a leading byte-order mark.
 
     Releases up to 0.6.0 sent a passphrase file's byte-order mark, and the schedule's WAL archive still needs it.
@@ -136,7 +134,7 @@ def _spec(call: Call, body: ScheduleBody, known: BackupSpec | None = None) -> Ba
     PermissionDenied.
     """
     passphrase = None if known is None else known.passphrase_sealed
-    if body.passphrase is not None and not _lacks_only_mark(call, body.passphrase, passphrase):
+    if body.passphrase is not None and not _differs_only_by_bom(call, body.passphrase, passphrase):
         passphrase = _seal(call)(body.passphrase.encode()) if body.passphrase else None
     spec = BackupSpec(
         **same_fields(BackupTiming, body),
@@ -169,7 +167,7 @@ def _complete_dump(call: Call, spec: BackupSpec, known: BackupSpec | None, *, ap
     return replace(spec, approval=approve_dump(call.state, call.author, spec, None if approve else known))
 
 
-BACKUP_SCHEDULE = Noun(
+BACKUP_SCHEDULE = ResourceType(
     name="BackupSchedule",
     plural="backup_schedules",
     permission="volumes:read",
@@ -215,12 +213,12 @@ async def update(call: Call) -> Response:
         spec = _complete_dump(call, replace(spec, volume=volume), known.spec, approve=body.approve)
     await call.propose(UpdateBackupSchedule(spec))
     warnings = warn_of_retention(spec, namespace)
-    if _name_place(spec) != _name_place(known.spec):
+    if _get_location_key(spec) != _get_location_key(known.spec):
         warnings += await _check_target(call, call.committed_state.backup_schedules.get(known.name, known).spec)
     return Response(Message(name=short(known.name), message="Backup schedule updated successfully", warnings=warnings))
 
 
-def _name_place(spec: BackupSpec) -> tuple[str | None, ...]:
+def _get_location_key(spec: BackupSpec) -> tuple[str | None, ...]:
     """Return the values that determine which stored backups a schedule sees: its volume and its target location."""
     target = spec.target
     place = (target.endpoint, target.bucket, target.prefix) if isinstance(target, S3Target) else (target.path,)
@@ -232,7 +230,7 @@ async def _check_target(call: Call, spec: BackupSpec) -> list[str]:
     state = call.committed_state
     volume = state.volumes.get(spec.volume)
     found = [] if volume is None else state.list_backup_schedules(volume.name)
-    warnings = [await warn_of_earlier_backups(call, each) for each in found if short(each.name) == short(spec.name)]
+    warnings = [await warn_about_earlier_backups(call, each) for each in found if short(each.name) == short(spec.name)]
     return list(filter(None, warnings))
 
 
@@ -269,9 +267,11 @@ async def list_backups(call: Call) -> Response:
     schedule = _schedule(call)
     volume = call.state.volumes[schedule.spec.volume]
     node_id = choose_data_node(call, volume, call.query.text("node"))
-    backups = await call.deps.nodes.call(node_id, STORED, schedule.name)
+    backups = await call.deps.nodes.call(node_id, LIST_STORED_BACKUPS, schedule.name)
     newest = parse_name(backups[0].name) if backups else None
-    doubt = "" if newest is None else explain_doubt(list_candidates(backups, newest.dump, volume.restored_line))
+    doubt = (
+        "" if newest is None else explain_ambiguity(list_restore_candidates(backups, newest.dump, volume.restored_line))
+    )
     return await call.paginate(
         backups, lambda each: StoredItem(each.name, each.size_bytes, doubt if doubt and each is backups[0] else None)
     )
@@ -373,4 +373,4 @@ ROUTES = (
         batchable=False,
     ),
 )
-NOUNS = (BACKUP_SCHEDULE,)
+RESOURCE_TYPES = (BACKUP_SCHEDULE,)

@@ -32,7 +32,7 @@ from api.resources.route import Route
 from consensus.commands import DeleteCatalogSource, SetCatalogSource
 from consensus.model.catalog_source import CatalogSource
 from consensus.model.namespace import Name
-from consensus.rights.access import SEE_ENV, Access
+from consensus.rights.access import VIEW_ENV, Access
 
 _SOURCE = Parameter("source", description="the only source to look in; by default all")
 _REFRESH = Parameter("refresh", Kind.BOOLEAN, "check the registries now; by default, results are cached for 6 hours")
@@ -137,8 +137,8 @@ async def remove_catalog_source(call: Call) -> Response:
 
 
 _DEPLOYERS: Mapping[str, Any] = {
-    "access": SEE_ENV.access,
-    "permission": SEE_ENV.permission,
+    "access": VIEW_ENV.access,
+    "permission": VIEW_ENV.permission,
     "sifted": True,
     "batchable": False,
 }

@@ -12,7 +12,7 @@ from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, PermissionDenied
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.certificate import CertificateDetail, CertificateItem, certificate_detail, certificate_item
@@ -21,10 +21,10 @@ from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.secret import DataKey
 from consensus.queries.domains import get_api_domain
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 
 Pem = Annotated[str, Meta(max_length=256 * 1024)]
-_CHANGE_SETTINGS = Need(Access.ADMIN, "cluster:update")
+_CHANGE_SETTINGS = RequiredPermission(Access.ADMIN, "cluster:update")
 
 
 class CertificateContents(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -46,7 +46,7 @@ class CertificateBody(CertificateContents, frozen=True, kw_only=True, forbid_unk
     namespace: Name = DEFAULT
 
 
-CERTIFICATE = Noun(
+CERTIFICATE = ResourceType(
     name="Certificate",
     plural="certificates",
     permission="certificates:read",
@@ -162,4 +162,4 @@ ROUTES = (
         subject=_CERTIFICATE,
     ),
 )
-NOUNS = (CERTIFICATE,)
+RESOURCE_TYPES = (CERTIFICATE,)

@@ -14,7 +14,7 @@ from api.restores.cloning import prepare_clone
 from api.restores.data_rollback import prepare_data_rollback, prepare_from_backup
 from api.restores.submission import authorise_restore, begin_restore
 from api.routes.backups import list_own_stacks
-from api.routes.restores import PointChoice, RestoreStarted, check_point, describe_restore, read_stack
+from api.routes.restores import PointChoice, RestoreStarted, check_point, describe_restore, read_stack_name
 from api.routes.stacks import require_visible_apps
 from consensus.commands import CreateClone, RequestRestoreTests
 from consensus.model.clone import Clone
@@ -81,7 +81,7 @@ async def roll_back_stack_data(call: Call) -> Response:
     Later writes are removed, but retained so that the rollback can be undone.
     """
     require_visible_apps(call)
-    stack = read_stack(call)
+    stack = read_stack_name(call)
     authorise_restore(call, stack)
     body = await call.decode_body(DataRollbackBody) if await call.has_body() else DataRollbackBody()
     check_point(body.point)
@@ -99,7 +99,7 @@ async def clone_stack(call: Call) -> Response:
 
     The response describes the restore that creates the new stack.
     """
-    stack = read_stack(call)
+    stack = read_stack_name(call)
     body = await call.decode_body(StackCloneBody)
     check_point(body.point)
     if body.target in (stack, DEFAULT):

@@ -18,15 +18,15 @@ from api.interfaces.cloud_instance import CloudRefusal, FoundInstances
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.views.cloud_instance import CloudInstanceItem, instance_item, instance_items, own_item
+from api.views.cloud_instance import CloudInstanceItem, instance_item, instance_items, managed_instance_item
 from consensus.commands import DeleteCloudMachine
 from consensus.model.cloud_machine import CloudMachine, MachineName, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import Place, Word
 from consensus.model.namespace import Name
-from consensus.queries.machine_order import UnreachableCluster, make_machine_order
+from consensus.queries.machine_order import UnreachableCluster, make_machine_request
 from consensus.rights.access import Access
 
-CREATED_WITHIN_S = 25.0
+CREATE_WAIT_S = 25.0
 """How long a create request waits for the provider. After that, the machine is reported as pending."""
 FORCE = Parameter("force", Kind.BOOLEAN, "delete the machine without moving its containers to other nodes")
 _INSTANCE = "machine_name"
@@ -100,7 +100,7 @@ async def create_cloud_instance(call: Call) -> Response:
         labels=body.labels,
     )
     try:
-        command = make_machine_order(
+        command = make_machine_request(
             call.state,
             body.name,
             spec,
@@ -114,20 +114,22 @@ async def create_cloud_instance(call: Call) -> Response:
     except UnreachableCluster as error:
         raise Conflict(f"{error}, or create the machine with join: false") from error
     if body.dry_run:
-        await call.rehearse(command)
+        await call.perform_dry_run(command)
         try:
-            await call.deps.cloud.rehearse(body.name, spec)
+            await call.deps.cloud.perform_dry_run(body.name, spec)
         except CloudRefusal as error:
             raise InvalidRequest(str(error)) from error
-        return Response(replace(own_item(call.state, command.machine), message="Dry run: no machine was created"))
+        return Response(
+            replace(managed_instance_item(call.state, command.machine), message="Dry run: no machine was created")
+        )
     await call.propose(command)
-    return Response(await _created(call, body.name), status=201)
+    return Response(await _wait_for_creation(call, body.name), status=201)
 
 
-async def _created(call: Call, name: str) -> CloudInstanceItem:
+async def _wait_for_creation(call: Call, name: str) -> CloudInstanceItem:
     """Wait for the provider's response, and return the new machine. Raises Conflict with the provider's error."""
     replica = call.deps.replica
-    with trio.move_on_after(CREATED_WITHIN_S):
+    with trio.move_on_after(CREATE_WAIT_S):
         while (row := replica.state.cloud_machines.get(name)) is not None and row.phase is MachinePhase.PENDING:
             await replica.watch.wait_past(replica.watch.index)
     if row is None:
@@ -137,7 +139,7 @@ async def _created(call: Call, name: str) -> CloudInstanceItem:
         raise Conflict(row.message)
     if row.failed:
         raise Conflict(f"{row.message.rstrip('.')}. The provider has kept the machine, which is being deleted")
-    item = own_item(replica.state, row)
+    item = managed_instance_item(replica.state, row)
     return replace(item, state="pending") if row.phase is MachinePhase.CREATED else item
 
 
@@ -151,7 +153,7 @@ async def get_cloud_instance(call: Call) -> Response:
     found = (await call.deps.cloud.instances(row.spec.provider)).instances.get(row.spec.provider, [])
     instance = next((each for each in found if each.operation == row.operation), None)
     if instance is None:
-        return Response(own_item(call.state, row))
+        return Response(managed_instance_item(call.state, row))
     return Response(instance_item(call.state, row.spec.provider, row, instance))
 
 

@@ -5,17 +5,17 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.dispatch.call import Call
-from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
 from api.http.errors import InvalidRequest, NotFound
 from api.http.responses import Response
-from api.interfaces.cloud_instance import CloudNetwork, CloudRefusal, InstanceType, ProviderTrouble, SshKey
+from api.interfaces.cloud_instance import CloudNetwork, CloudRefusal, InstanceType, ProviderProblem, SshKey
 from api.resources.listing import Listing
 from api.resources.route import Route
 from consensus.commands import CreateCloudProvider, DeleteCloudProvider, UpdateCloudProvider
 from consensus.model.cloud_provider import CloudProvider
 from consensus.rights.access import Access
 
-CLOUD_PROVIDER = declare_plain_noun(
+CLOUD_PROVIDER = declare_crud_resource(
     CloudProvider,
     about="Configure cloud providers, where the cluster creates machines.",
     columns={"NAME": "name", "TYPE": "provider_type", "REGION": "region", "SECRET": "secret", "PROJECT": "project"},
@@ -24,7 +24,7 @@ CLOUD_PROVIDER = declare_plain_noun(
 )
 
 
-async def _accepted(call: Call, provider: CloudProvider) -> None:
+async def _check_credentials(call: Call, provider: CloudProvider) -> None:
     """Raise InvalidRequest if the provider does not accept the credentials."""
     try:
         await call.deps.cloud.check(provider)
@@ -50,7 +50,7 @@ async def list_instance_types(call: Call) -> Response:
     answer = await call.paginate(sorted(offered.types, key=_cheapest_first), lambda item: item)
     if not offered.price_problem:
         return answer
-    return replace(answer, data={**answer.data, "problems": [ProviderTrouble(provider, offered.price_problem)]})
+    return replace(answer, data={**answer.data, "problems": [ProviderProblem(provider, offered.price_problem)]})
 
 
 def _cheapest_first(kind: InstanceType) -> tuple[float, float, int, str]:
@@ -69,13 +69,13 @@ async def list_cloud_networks(call: Call) -> Response:
 
 
 ROUTES = (
-    *make_plain_routes(
+    *make_crud_routes(
         CLOUD_PROVIDER,
         CreateCloudProvider,
         UpdateCloudProvider,
         DeleteCloudProvider,
         changes=Access.ADMIN,
-        check=_accepted,
+        check=_check_credentials,
     ),
     *(
         Route(
@@ -93,4 +93,4 @@ ROUTES = (
         )
     ),
 )
-NOUNS = (CLOUD_PROVIDER,)
+RESOURCE_TYPES = (CLOUD_PROVIDER,)

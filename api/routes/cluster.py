@@ -37,7 +37,7 @@ class ClusterAnswer(Struct, frozen=True, kw_only=True):
     public_key_pin: str | None
 
 
-def cluster_answer(state: State, deps: Deps) -> ClusterAnswer:
+def describe_cluster(state: State, deps: Deps) -> ClusterAnswer:
     """Return the cluster's status as this node sees it. Raises NotFound if the node is not in a cluster yet."""
     view = deps.cluster
     if state.cluster is None:
@@ -62,7 +62,7 @@ def cluster_answer(state: State, deps: Deps) -> ClusterAnswer:
 
 async def get_cluster(call: Call) -> Response:
     """Get the status of the cluster, as seen by the responding node."""
-    return Response(cluster_answer(call.state, call.deps))
+    return Response(describe_cluster(call.state, call.deps))
 
 
 async def get_metrics(call: Call) -> Raw:

@@ -15,15 +15,15 @@ from api.admission.host_access.programs import Author
 from api.deploy_engine.variable_access import select_secret_values
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
-from api.formats.compose.build_references import fill_build, list_texts
+from api.formats.compose.build_references import list_texts, substitute_build_secrets
 from api.formats.compose.stored_variables import list_secret_variables
-from api.http.body import explain
-from api.http.byte_body import LongBody
+from api.http.body import reword_validation_error
+from api.http.byte_body import LongRunningBody
 from api.http.errors import InvalidRequest
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response, Stream, encode
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from consensus.commands import RemoveImageName
 from consensus.encoding.timestamp import format_utc
@@ -33,7 +33,7 @@ from consensus.model.container_values import host_address, host_name
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node import NodeStatus
 from consensus.model.secret_references import PREFIX, mask
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 from runtime.engine.image_build import BuildCredentials, BuildEvent, BuildOptions, BuildRequest, ImageName
 
@@ -84,7 +84,7 @@ def _item(state: State, image: ClusterImage) -> ClusterImageItem:
     )
 
 
-IMAGE = Noun(
+IMAGE = ResourceType(
     name="ClusterImage",
     plural="cluster_images",
     permission="apps:read",
@@ -126,7 +126,7 @@ async def build(call: Call) -> Stream:
     """
     from api.formats.compose.build_secret_values import add_secrets_digest
 
-    builder, pieces = call.deps.builder, _Body(call.pieces)
+    builder, pieces = call.deps.builder, _BuildBodyReader(call.pieces)
     fields = {
         "namespace": call.query.text("namespace") or DEFAULT,
         "images": call.query.words("image"),
@@ -138,7 +138,7 @@ async def build(call: Call) -> Stream:
         raise InvalidRequest(f"parameter {error}") from None
     if not request.images:
         raise InvalidRequest("parameter 'image': expected the name of the image, got none")
-    need = Need(Access.OPERATE, "apps:create")
+    need = RequiredPermission(Access.OPERATE, "apps:create")
     call.identity.authorise_in(need, request.namespace)
     if call.query.boolean("options_in_body"):
         request = msgspec.structs.replace(request, options=_options(await pieces.read_line("options")))
@@ -153,7 +153,7 @@ async def build(call: Call) -> Stream:
     request = msgspec.structs.replace(request, confined=not author.reach.everywhere)
     call.note(f"build of {', '.join(request.images)}")
     events = _prepend_warnings(warnings, builder.build(request, pieces))
-    return Stream(LongBody(events, _line, call.services.closing), EVENTS)
+    return Stream(LongRunningBody(events, _line, call.services.closing), EVENTS)
 
 
 def _resolve_references(call: Call, request: BuildRequest) -> tuple[BuildRequest, list[str]]:
@@ -167,7 +167,7 @@ def _resolve_references(call: Call, request: BuildRequest) -> tuple[BuildRequest
         [*list_build_passwords(call, namespace), *list_secret_variables(call, namespace)] if has_references else []
     )
     values = select_secret_values(call, namespace, texts, variables)
-    request, warnings = fill_build(request, values)
+    request, warnings = substitute_build_secrets(request, values)
     if problem := next(_list_problems(request.options), None):
         raise InvalidRequest(f"parameter 'options': {mask(problem, values)}")
     return request, warnings
@@ -178,10 +178,10 @@ async def _prepend_warnings(
     warnings: list[str], running: AbstractAsyncContextManager[AsyncIterator[BuildEvent]]
 ) -> AsyncIterator[AsyncIterator[BuildEvent]]:
     async with running as events:
-        yield _Warned(warnings, events) if warnings else events
+        yield _EventsWithWarnings(warnings, events) if warnings else events
 
 
-class _Warned(AsyncIterator[BuildEvent]):
+class _EventsWithWarnings(AsyncIterator[BuildEvent]):
     """Wraps a build's event stream, inserting warnings as log lines after the first event, which names the node."""
 
     def __init__(self, warnings: list[str], events: AsyncIterator[BuildEvent]) -> None:
@@ -196,7 +196,7 @@ class _Warned(AsyncIterator[BuildEvent]):
         return await anext(self._events)
 
 
-class _Body(AsyncIterator[bytes]):
+class _BuildBodyReader(AsyncIterator[bytes]):
     """A build request's body, from which the options and credentials lines are read before the archive's chunks.
 
     These lines are in the body because URLs have a limited length and end up in logs.
@@ -234,7 +234,7 @@ def _options(text: str | bytes) -> BuildOptions:
     try:
         return msgspec.json.decode(text, type=BuildOptions)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise InvalidRequest(f"parameter 'options': {explain(str(error), BuildOptions)}") from None
+        raise InvalidRequest(f"parameter 'options': {reword_validation_error(str(error), BuildOptions)}") from None
 
 
 def _list_problems(options: BuildOptions) -> Iterator[str]:
@@ -291,4 +291,4 @@ ROUTES = (
         replicated=False,
     ),
 )
-NOUNS = (IMAGE,)
+RESOURCE_TYPES = (IMAGE,)

@@ -53,7 +53,7 @@ class KeyAnswer(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def items_of(round_: KeyRound) -> list[KeyItem]:
+def list_key_items(round_: KeyRound) -> list[KeyItem]:
     """Return the gossip keys that the members hold, with the keys in use first."""
     held: dict[str, list[str]] = {}
     used: dict[str, list[str]] = {}
@@ -74,7 +74,7 @@ def items_of(round_: KeyRound) -> list[KeyItem]:
     ]
 
 
-def _key_of(body: InstallBody) -> bytes:
+def _parse_key(body: InstallBody) -> bytes:
     if body.key is None:
         return secrets.token_bytes(KEY_BYTES)
     try:
@@ -86,14 +86,14 @@ def _key_of(body: InstallBody) -> bytes:
     return key
 
 
-def _done(call: Call, fingerprint: str, message: str, *, status: int = 200) -> Response:
+def _audit_and_respond(call: Call, fingerprint: str, message: str, *, status: int = 200) -> Response:
     call.note(f"gossip key {fingerprint}")
     return Response(KeyAnswer(fingerprint=fingerprint, message=message), status=status)
 
 
 async def list_keys(call: Call) -> Response:
     """List the gossip keys, those in use first."""
-    return await call.paginate(items_of(await call.deps.gossip_keys.list()), lambda item: item)
+    return await call.paginate(list_key_items(await call.deps.gossip_keys.list()), lambda item: item)
 
 
 async def install_key(call: Call) -> Response:
@@ -102,27 +102,27 @@ async def install_key(call: Call) -> Response:
     The key is 32 bytes in base64. By default, a new key is generated.
     """
     body = await call.decode_body(InstallBody) if await call.has_body() else InstallBody()
-    fingerprint = await call.deps.gossip_keys.install(_key_of(body))
-    return _done(call, fingerprint, "Key installed at every member", status=201)
+    fingerprint = await call.deps.gossip_keys.install(_parse_key(body))
+    return _audit_and_respond(call, fingerprint, "Key installed at every member", status=201)
 
 
 async def use_key(call: Call) -> Response:
     """Make all members encrypt gossip with an installed key."""
     fingerprint = call.path["fingerprint"]
     await call.deps.gossip_keys.use(fingerprint)
-    return _done(call, fingerprint, "Key used by every member")
+    return _audit_and_respond(call, fingerprint, "Key used by every member")
 
 
 async def remove_key(call: Call) -> Response:
     """Remove a gossip key from all members."""
     fingerprint = call.path["fingerprint"]
     await call.deps.gossip_keys.remove(fingerprint)
-    return _done(call, fingerprint, "Key removed from every member")
+    return _audit_and_respond(call, fingerprint, "Key removed from every member")
 
 
 async def rotate_keys(call: Call) -> Response:
     """Replace all gossip keys with a new one."""
-    return _done(call, await call.deps.gossip_keys.rotate(), "All members use only the new key")
+    return _audit_and_respond(call, await call.deps.gossip_keys.rotate(), "All members use only the new key")
 
 
 async def rotate_secrets_key(call: Call) -> Response:

@@ -9,11 +9,11 @@ from api.dispatch.noun_routes import make_list_route
 from api.http.errors import InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from consensus.commands import SetSetting, UnsetSetting
 from consensus.encoding.timestamp import format_utc
-from consensus.model.setting import SettingKind, Value, kinds
+from consensus.model.setting import SettingDefinition, Value, kinds
 from consensus.model.tls_settings import TRUSTED_CA
 from consensus.outcomes import refuse_level
 from consensus.rights.access import Access
@@ -42,7 +42,7 @@ class SettingBody(Struct, frozen=True, forbid_unknown_fields=True):
     value: Value
 
 
-def setting_item(state: State, kind: SettingKind) -> SettingItem:
+def setting_item(state: State, kind: SettingDefinition) -> SettingItem:
     stored = state.settings.get(kind.key)
     return SettingItem(
         key=kind.key,
@@ -54,7 +54,7 @@ def setting_item(state: State, kind: SettingKind) -> SettingItem:
     )
 
 
-SETTING = Noun(
+SETTING = ResourceType(
     name="Setting",
     plural="settings",
     permission="cluster:read",
@@ -105,7 +105,7 @@ def _require_level(call: Call, key: str) -> None:
         raise translate_refusal(refuse_level(call.state.feature_level, kind.level))
 
 
-def _kind(call: Call) -> SettingKind:
+def _kind(call: Call) -> SettingDefinition:
     key = call.path["key"]
     kind = kinds().get(key)
     if kind is None:
@@ -141,4 +141,4 @@ ROUTES = (
         answer=Message,
     ),
 )
-NOUNS = (SETTING,)
+RESOURCE_TYPES = (SETTING,)

@@ -13,12 +13,12 @@ from api.http.errors import NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.secrets import NewestVersionAnswer
 from api.specs import data_body
-from api.specs.stored_inputs import find_rights_to_record
+from api.specs.stored_inputs import find_permissions_to_record
 from api.views.versions import (
     ConfigFileDetail,
     ConfigFileItem,
@@ -30,7 +30,7 @@ from api.views.versions import (
 from consensus.commands import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
 from consensus.model.config_file import ConfigFile
 from consensus.model.namespace import DEFAULT, Name, Reference, short
-from consensus.model.versions import Encoding, version_id, written
+from consensus.model.versions import Encoding, encode_as_text, version_id
 from consensus.rights.access import Access
 from consensus.store.state import State
 
@@ -85,7 +85,7 @@ class ContentAnswer(Struct, frozen=True, kw_only=True):
     encoding: str
 
 
-CONFIG_FILE = Noun(
+CONFIG_FILE = ResourceType(
     name="ConfigFile",
     plural="config_files",
     permission="config-files:read",
@@ -97,14 +97,14 @@ CONFIG_FILE = Noun(
 )
 
 
-def content_of(state: State, row: ConfigFile, version: int | None) -> ContentAnswer:
+def get_content(state: State, row: ConfigFile, version: int | None) -> ContentAnswer:
     """Return the contents of a config file's version, by default the newest. Raises NotFound."""
     version = row.version if version is None else version
     stored = state.config_versions.get(version_id(row.name, version))
     if stored is None:
         known = ", ".join(map(str, row.versions))
         raise NotFound(f"config file {row.name!r} has no version {version}; there are: {known}")
-    content, encoding = written(stored.content)
+    content, encoding = encode_as_text(stored.content)
     return ContentAnswer(name=short(row.name), version=version, content=content, encoding=encoding)
 
 
@@ -114,7 +114,7 @@ def _file(call: Call) -> ConfigFile:
 
 async def get_config_file_content(call: Call) -> Response:
     """Get the contents of a config file."""
-    return Response(content_of(call.state, _file(call), call.query.integer("version", least=1)))
+    return Response(get_content(call.state, _file(call), call.query.integer("version", least=1)))
 
 
 async def create(call: Call) -> Response:
@@ -132,7 +132,7 @@ async def create(call: Call) -> Response:
         updated_at_s=call.now_s,
         updated_by=by,
     )
-    await call.propose(CreateConfigFile(row=row, content=content, author_rights=find_rights_to_record(call)))
+    await call.propose(CreateConfigFile(row=row, content=content, author_rights=find_permissions_to_record(call)))
     return Response(Message(id=body.name, name=body.name, message="Config file created successfully"), status=201)
 
 
@@ -157,7 +157,7 @@ async def update(call: Call) -> Response:
             content=content,
             description=body.description,
             labels=body.labels,
-            author_rights=find_rights_to_record(call),
+            author_rights=find_permissions_to_record(call),
             approve=body.approve,
         )
     )
@@ -245,4 +245,4 @@ ROUTES = (
         owner=_FILE,
     ),
 )
-NOUNS = (CONFIG_FILE,)
+RESOURCE_TYPES = (CONFIG_FILE,)

@@ -19,7 +19,7 @@ from api.containers.log_stream import (
     MULTIPLEXED,
     TEXT,
     LogBody,
-    LogForm,
+    LogFormat,
     add_times,
     encode_frames,
     format_text,
@@ -33,7 +33,7 @@ from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Raw, Response, Stream
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.container import (
@@ -43,7 +43,7 @@ from api.views.container import (
     container_item,
     is_engine_down,
     is_node_restarting,
-    out_of_sight,
+    is_state_unknown,
     revision_number,
 )
 from consensus.encoding.timestamp import format_utc
@@ -51,7 +51,7 @@ from consensus.model.app_spec import STACK_LABEL
 from consensus.model.namespace import short, split
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import WorkloadSpec
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store import lookups
 from runtime.container_access import GatewayError, LogLine, LogSearch
 
@@ -103,7 +103,7 @@ def find_placed(call: Call) -> Task:
     return task
 
 
-CONTAINER = Noun(
+CONTAINER = ResourceType(
     name="Container",
     plural="containers",
     permission="containers:read",
@@ -120,7 +120,7 @@ CONTAINER = Noun(
     listing=Listing("containers", ContainerItem, {"node": "node_id", "health": "health.status"}),
     type=ContainerDetail,
     strings={"app": "app_name"},
-    env_need=Need(Access.OPERATE, "containers:exec"),
+    env_need=RequiredPermission(Access.OPERATE, "containers:exec"),
 )
 
 
@@ -135,7 +135,7 @@ async def list_containers(call: Call) -> Response:
         task = state.tasks[key]
         # An item depends on its task and on these values, which come from other rows.
         derived = (
-            out_of_sight(state, task),
+            is_state_unknown(state, task),
             is_node_restarting(state, task),
             is_engine_down(state, task),
             revision_number(state, task),
@@ -186,7 +186,7 @@ def log_query(call: Call) -> LogQuery:
 def _read_cursor(call: Call) -> LogCursor | None:
     """Return the cursor of a client that can resume a followed log, or None. Raises InvalidRequest."""
     header = call.headers.get(HEADER)
-    if header is None or _log_form(call) is not FRAMES or not call.query.boolean("follow"):
+    if header is None or _choose_log_format(call) is not FRAMES or not call.query.boolean("follow"):
         return None
     return LogCursor(header, 0.0 if call.query.integer("tail") is None else call.now_s)
 
@@ -202,14 +202,14 @@ def _search(call: Call) -> LogSearch | None:
     return LogSearch(text, ignore_case)
 
 
-def _log_form(call: Call) -> LogForm | None:
+def _choose_log_format(call: Call) -> LogFormat | None:
     """Return the streaming format that the Accept header requests, or None."""
     accepted = call.headers.get("accept", "")
     return FRAMES if MULTIPLEXED in accepted else EVENTS if "text/event-stream" in accepted else None
 
 
 def log_stream(call: Call, lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]]) -> Stream:
-    form = _log_form(call) or TEXT
+    form = _choose_log_format(call) or TEXT
     if call.query.boolean("timestamps"):
         form = add_times(form)
     body = LogBody(
@@ -224,7 +224,7 @@ def log_stream(call: Call, lines: AbstractAsyncContextManager[AsyncIterator[list
     return Stream(body, form.content_type)
 
 
-async def collected(
+async def collect_log_lines(
     lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]],
 ) -> tuple[list[LogLine], int]:
     """Collect the newest log lines, up to `MAX_LOG_BYTES`, and also return the number of older lines dropped."""
@@ -240,10 +240,10 @@ async def collected(
     return list(kept), left_out
 
 
-def _written(call: Call, lines: list[LogLine], left_out: int) -> Response | Raw:
+def _format_logs_response(call: Call, lines: list[LogLine], left_out: int) -> Response | Raw:
     if call.query.boolean("timestamps"):
         lines = prefix_times(lines)
-    if _log_form(call) is not FRAMES:
+    if _choose_log_format(call) is not FRAMES:
         return Response(LogsAnswer(format_text(lines), left_out > 0))
     if left_out:
         words = f"[hivemind: {left_out} older lines are left out: --tail or --since show fewer, and --follow all]"
@@ -251,7 +251,7 @@ def _written(call: Call, lines: list[LogLine], left_out: int) -> Response | Raw:
     return Raw(encode_frames(lines), MULTIPLEXED)
 
 
-async def _find_written(call: Call) -> Task:
+async def _find_task_with_logs(call: Call) -> Task:
     """Like `find_placed`, but also find removed containers whose log a node still has."""
     container_id = call.path["container_id"]
     if container_id not in call.state.tasks:
@@ -276,7 +276,7 @@ async def _find_written(call: Call) -> Task:
 async def get_logs(call: Call) -> Response | Raw | Stream:
     """Get the logs of a container."""
     query = log_query(call)
-    task = await _find_written(call)
+    task = await _find_task_with_logs(call)
     spec = call.state.specs.get((task.app, task.revision))
     lines = call.deps.containers.logs(
         task,
@@ -289,7 +289,7 @@ async def get_logs(call: Call) -> Response | Raw | Stream:
     )
     if query.follow:
         return log_stream(call, lines)
-    return _written(call, *await collected(lines))
+    return _format_logs_response(call, *await collect_log_lines(lines))
 
 
 async def get_app_logs(call: Call) -> Response | Raw | Stream:
@@ -297,11 +297,11 @@ async def get_app_logs(call: Call) -> Response | Raw | Stream:
     name = call.path["app_name"]
     app = call.state.apps.get(name)
     if app is not None:
-        return await answer_logs(call, make_app_source(name), app.spec, apps=[(app.spec.namespace, short(name))])
+        return await respond_with_logs(call, make_app_source(name), app.spec, apps=[(app.spec.namespace, short(name))])
     job = call.state.jobs.get(name)
     if job is not None and STACK_LABEL in job.spec.labels and call.reach.holds(job.spec.namespace):
-        return await answer_logs(call, make_app_source(name), job.spec)
-    namespace = split(name)[0] or call.usual_namespace
+        return await respond_with_logs(call, make_app_source(name), job.spec)
+    namespace = split(name)[0] or call.default_namespace
     if call.query.boolean("previous") and call.reach.holds(namespace):
         apps, stopping = [(namespace, short(name))], call.state.list_app_tasks(name)
         former, notices = await former_containers.find_by_apps(call, apps)
@@ -309,11 +309,11 @@ async def get_app_logs(call: Call) -> Response | Raw | Stream:
             # The app's last containers were removed while the nodes were being queried.
             former, notices = await former_containers.find_by_apps(call, apps)
         if former or call.state.list_app_tasks(name):
-            return await _answer_merged(call, make_app_source(name), log_query(call), former, notices)
+            return await _respond_with_merged_logs(call, make_app_source(name), log_query(call), former, notices)
     raise NotFound(f"there is no app {name!r}")
 
 
-async def answer_logs(
+async def respond_with_logs(
     call: Call, source: LogSource, spec: WorkloadSpec | None = None, *, apps: Iterable[tuple[str, str]] = ()
 ) -> Response | Raw | Stream:
     """Respond with the logs of all containers of `source` that the query selects. Raises InvalidRequest.
@@ -325,10 +325,10 @@ async def answer_logs(
     if spec is not None:
         query = replace(query, container=choose_container(spec, call.query.text("container")))
     former, notices = await former_containers.find_by_apps(call, apps) if call.query.boolean("previous") else ([], [])
-    return await _answer_merged(call, source, query, former, notices)
+    return await _respond_with_merged_logs(call, source, query, former, notices)
 
 
-async def _answer_merged(
+async def _respond_with_merged_logs(
     call: Call, source: LogSource, query: LogQuery, former: Sequence[Task], notices: Sequence[LogLine]
 ) -> Response | Raw | Stream:
     lines = merge_logs(
@@ -336,10 +336,10 @@ async def _answer_merged(
     )
     if query.follow:
         return log_stream(call, lines)
-    kept, left_out = await collected(lines)
+    kept, left_out = await collect_log_lines(lines)
     # The sort is stable, so each container's lines keep their order.
     kept.sort(key=lambda line: line.timestamp_s)
-    return _written(call, kept, left_out)
+    return _format_logs_response(call, kept, left_out)
 
 
 async def get_stats(call: Call) -> Response:
@@ -437,4 +437,4 @@ ROUTES = (
         answer=StatsAnswer,
     ),
 )
-NOUNS = (CONTAINER,)
+RESOURCE_TYPES = (CONTAINER,)

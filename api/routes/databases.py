@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
-from api.dispatch.turns import taking_volume
+from api.dispatch.turns import lock_volume
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Message, Response
 from api.http.times import parse_time
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.volume_data import choose_data_node, find_schedule
@@ -33,23 +33,23 @@ from consensus.model.database import ARCHIVE_PERIOD_S, Database, DataFacts, Serv
 from consensus.model.health_check import HealthCheck
 from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
-from consensus.model.namespace import Name, in_command, short
+from consensus.model.namespace import Name, format_for_command, short
 from consensus.model.operation import Activity, Step
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import describe_absent, find_live_copy
+from consensus.queries.copy_records import describe_unreachable_data, find_live_copy
 from consensus.queries.databases import apply_server_image, list_readable_archives
 from consensus.queries.namespaces import WORKLOADS, map_namespaces
 from consensus.queries.operations import explain_upgrade_refusal
 from consensus.queries.resumption import explain_no_restart
-from consensus.queries.undo import describe_keeping
-from consensus.rights.access import Access, Need
+from consensus.queries.undo import describe_retention
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.names import find_or_make_key
 from runtime.databases.services import RANGES, RESTORE, Restored, RestoreRequest
 from runtime.volumes.backups.names import parse_name
 
 _RESTORED_PATH = "/restored"
-_LONGEST_NAME = 63
-_SERVER_START_S = 300.0
+_MAX_NAME_LENGTH = 63
+_SERVER_START_TIMEOUT_S = 300.0
 _INHERITED = (
     *("namespace", "resolve_image", "pull_policy", "entrypoint", "command", "args", "secrets", "configs"),
     *("user", "group_add", "fs_group", "read_only", "scratch", "shm_size", "ulimits", "stop_signal", "tolerations"),
@@ -160,7 +160,7 @@ class DatabaseUpgradeAnswer(Struct, frozen=True, kw_only=True):
     warnings: list[str]
 
 
-DATABASE = Noun(
+DATABASE = ResourceType(
     name="Database",
     plural="databases",
     permission="apps:read",
@@ -238,7 +238,7 @@ async def restore_database(call: Call) -> Response:
         return await _restore_database(call, body, at_s)
     node_id = _choose_reader(call, database, data, body.node)
     title = f"the point-in-time restore of database {short(database.app)}"
-    async with taking_volume(
+    async with lock_volume(
         call, data.volume, node_id, title, step=Step.UNDO, activity=Activity.POINT_RESTORE, replaces=body.replace
     ):
         await _await_server(call, database.app)
@@ -248,7 +248,7 @@ async def restore_database(call: Call) -> Response:
 async def _await_server(call: Call, app: str) -> None:
     """Wait until the database's server has started. After a stack restore, its volume is unknown until then."""
     replica = call.deps.replica
-    with trio.move_on_after(_SERVER_START_S):
+    with trio.move_on_after(_SERVER_START_TIMEOUT_S):
         while (row := replica.state.databases.get(app)) is not None and row.data is None:
             await replica.wait_for_change(databases=replica.state.databases)
 
@@ -259,9 +259,11 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
     if body.replace and (problem := explain_no_restart(call.state, data.volume, node_id)):
         raise Conflict(problem)
     name = (
-        short(database.app) if body.replace else body.new_name or f"{short(database.app)[: _LONGEST_NAME - 9]}-restored"
+        short(database.app)
+        if body.replace
+        else body.new_name or f"{short(database.app)[: _MAX_NAME_LENGTH - 9]}-restored"
     )
-    volume = data.volume if body.replace else await _prepare_beside(call, spec, name)
+    volume = data.volume if body.replace else await _check_restored_app(call, spec, name)
     schedule = ""
     if body.schedule is not None:
         schedule = POLICY_ARCHIVE if short(body.schedule) == POLICY_ARCHIVE else find_schedule(call, body.schedule).name
@@ -277,7 +279,7 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
     restored = await call.deps.nodes.call(node_id, RESTORE, request)
     if body.history not in (None, restored.history):
         raise Conflict(f"history: node {node_id} cannot select one, because it runs an earlier version")
-    warnings = [*restored.warnings, *(_warn_of_later_backups(call, data, restored) if at_s is None else ())]
+    warnings = [*restored.warnings, *(_warn_about_later_backups(call, data, restored) if at_s is None else ())]
     at_s = restored.until_s if at_s is None else at_s
     when = f"{format_utc(at_s)[:19].replace('T', ' ')} UTC"
     if body.dry_run:
@@ -288,8 +290,8 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
         spec = spec if restored.image is None else apply_server_image(spec, data.volume, restored.image)
         row = Volume(name=volume, namespace=spec.namespace, created_at_s=call.now_s, node_id=node_id)
         await call.propose(CreateVolume(volume=row, engine_name=restored.engine_name))
-        await call.follow_up().propose(DeployApp(_make_beside(call, spec, name, restored.directory)))
-        argument = in_command(name, spec.namespace)
+        await call.follow_up().propose(DeployApp(_make_restored_app_spec(call, spec, name, restored.directory)))
+        argument = format_for_command(name, spec.namespace)
         message = (
             f"App {name} has the data of {when}. It has no network: `hivemind exec -it {argument} -- psql -U"
             f" {data.superuser}` reads it. Delete the app and its volume {name} when you are done"
@@ -308,7 +310,7 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
     return Response(answer)
 
 
-def _warn_of_later_backups(call: Call, data: DataFacts, restored: Restored) -> list[str]:
+def _warn_about_later_backups(call: Call, data: DataFacts, restored: Restored) -> list[str]:
     """Warn about backups that are newer than the end of the WAL archive, as happens if archiving has been failing."""
     base = parse_name(restored.backup)
     line = None if base is None else base.line
@@ -332,25 +334,25 @@ def _read_time(call: Call, text: str) -> float:
     return at_s
 
 
-async def _prepare_beside(call: Call, spec: AppSpec, name: str) -> str:
+async def _check_restored_app(call: Call, spec: AppSpec, name: str) -> str:
     """Check that the new app and volume can be created, before the slow restore, and return the volume's key."""
     state, namespace = call.state, spec.namespace
     for permission in ("apps:create", "volumes:create"):
-        call.identity.authorise_in(Need(Access.OPERATE, permission), namespace)
+        call.identity.authorise_in(RequiredPermission(Access.OPERATE, permission), namespace)
     volume = find_or_make_key(map_namespaces(state, "volumes"), namespace, name)
     app = find_or_make_key(map_namespaces(state, *WORKLOADS), namespace, name)
     if volume in state.volumes or app in state.apps or app in state.jobs:
         raise Conflict(f"new_name: there is an app or a volume {name!r} already: delete both, or choose another name")
-    beside = _make_beside(call, spec, name, "")
+    beside = _make_restored_app_spec(call, spec, name, "")
     authorise_data_access(call, beside)
     call.is_recovery = True
-    await call.rehearse(
+    await call.perform_dry_run(
         CreateVolume(Volume(name=volume, namespace=namespace, created_at_s=call.now_s)), DeployApp(beside)
     )
     return volume
 
 
-def _make_beside(call: Call, live: AppSpec, name: str, directory: str) -> AppSpec:
+def _make_restored_app_spec(call: Call, live: AppSpec, name: str, directory: str) -> AppSpec:
     """Return the spec of the separate app for a restored database.
 
     It has no network, because it would otherwise run the live database's jobs and subscriptions.
@@ -385,9 +387,9 @@ def _describe_kept(call: Call, data: DataFacts, subject: str) -> str:
     live = find_live_copy(call.state, volume.name, volume.node_id)
     if live is None or live.status != "present":
         return ""
-    if absent := describe_absent(call.state, volume):
+    if absent := describe_unreachable_data(call.state, volume):
         return f". {absent.removesuffix('.')}"
-    return f". {subject} is kept {describe_keeping(call.state, volume)}"
+    return f". {subject} is kept {describe_retention(call.state, volume)}"
 
 
 async def _replace_data(
@@ -499,4 +501,4 @@ ROUTES = (
         answer=Message,
     ),
 )
-NOUNS = (DATABASE,)
+RESOURCE_TYPES = (DATABASE,)

@@ -12,11 +12,13 @@ from api.auth.identity import Identity
 from api.dispatch.call import Call
 from api.http.errors import PermissionDenied
 from consensus.encoding.timestamp import format_utc
-from consensus.rights.access import Need
+from consensus.rights.access import RequiredPermission
 from consensus.rights.grants import Grant
 
 
-def find_excess(needs: Iterable[Need], identity: Identity, grant: Grant, *limits: Grant) -> Need | None:
+def find_excess_permission(
+    needs: Iterable[RequiredPermission], identity: Identity, grant: Grant, *limits: Grant
+) -> RequiredPermission | None:
     """Return the first of `needs` that `grant` allows, within `limits`, in a namespace where `identity` lacks it."""
     for need in needs:
         reach = grant.reach(need)
@@ -27,18 +29,18 @@ def find_excess(needs: Iterable[Need], identity: Identity, grant: Grant, *limits
     return None
 
 
-def require_rights(call: Call, grant: Grant, *limits: Grant, what: str) -> None:
+def require_permissions(call: Call, grant: Grant, *limits: Grant, what: str) -> None:
     """Raise PermissionDenied unless the client has every permission that `grant` allows within `limits`.
 
     `what` names the grant's holder for the message, such as ``role admin``.
     """
-    excess = find_excess(call.services.table.needs, call.identity, grant, *limits)
+    excess = find_excess_permission(call.services.table.needs, call.identity, grant, *limits)
     if excess is not None:
         client = "this API key" if call.identity.keys else call.identity.username
         raise PermissionDenied(f"{what} has permission {excess.permission} where {client} does not have it")
 
 
-def require_lasting(call: Call, what: str) -> None:
+def require_non_expiring(call: Call, what: str) -> None:
     """Raise PermissionDenied if the client's API key expires, and so may not create permanent access.
 
     `what` names that access for the message, such as ``a user``.
@@ -53,8 +55,8 @@ def require_lasting(call: Call, what: str) -> None:
 
 def authorise_grant(call: Call, grant: Grant, *, what: str) -> None:
     """Check that the client may give `grant` to somebody permanently. Raises PermissionDenied."""
-    require_rights(call, grant, what=what)
-    require_lasting(call, what)
+    require_permissions(call, grant, what=what)
+    require_non_expiring(call, what)
 
 
 def limit_expiry(call: Call, wanted_s: float | None) -> float | None:

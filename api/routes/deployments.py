@@ -14,14 +14,14 @@ from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.apps import APP
 from api.specs import image_pins
-from api.specs.app_updates import list_update_warnings, record, update
+from api.specs.app_updates import list_update_warnings, record_deployment, update
 from api.specs.data_access import authorise_data_access
-from api.specs.identical_images import keep_identical
+from api.specs.identical_images import keep_digests_if_identical
 from api.views.deployment import (
     DeploymentDetail,
     DeploymentItem,
@@ -49,8 +49,15 @@ from consensus.model.deployment import Change, Deployment
 from consensus.model.image import Architectures, Digest, digest_problems, image_fields, lacks_digest, with_digest
 from consensus.model.image_pin import images_without_digest
 from consensus.model.namespace import DEFAULT, short
-from consensus.model.strategy import ONE_TEST, ABTesting, BaseStrategy, BlueGreen, RollingUpdate, Strategy
-from consensus.rights.access import SEE_ENV, Access
+from consensus.model.strategy import (
+    AB_TEST_IN_SPEC_MESSAGE,
+    ABTesting,
+    BaseStrategy,
+    BlueGreen,
+    RollingUpdate,
+    Strategy,
+)
+from consensus.rights.access import VIEW_ENV, Access
 
 
 class DeploymentBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -130,7 +137,7 @@ def _app(call: Call) -> App:
     return call.require_row(call.state.apps, "app_name", "app")
 
 
-DEPLOYMENT = Noun(
+DEPLOYMENT = ResourceType(
     name="Deployment",
     plural="deployments",
     permission="deployments:read",
@@ -140,7 +147,7 @@ DEPLOYMENT = Noun(
     detail=lambda context, key: deployment_detail(context.state, context.state.deployments[key], context.now_s),
     listing=Listing("deployments", DeploymentItem),
     type=DeploymentDetail,
-    env_need=SEE_ENV,
+    env_need=VIEW_ENV,
 )
 
 
@@ -161,7 +168,9 @@ async def create(call: Call) -> Response:
     if before is not None and before.image in own and before.image in pins.resolved:
         requested = replace(as_written(call.state, before), image_digest="", resolve_image=True)
         requested = replace(requested, env=requested.env | (body.environment or {}))
-        pins = image_pins.share_digests(pins, await keep_identical(call, requested, pins.pin_spec(requested), before))
+        pins = image_pins.share_digests(
+            pins, await keep_digests_if_identical(call, requested, pins.pin_spec(requested), before)
+        )
     change = Change(
         **image_fields(with_digest(body, pins.resolved)),
         replicas=body.replicas,
@@ -171,7 +180,7 @@ async def create(call: Call) -> Response:
     if before is not None and body.image is None and not isinstance(body.strategy, ABTesting):
         pins = image_pins.share_digests(pins, before)
     strategy = pins.pin_strategy(body.strategy, default)
-    recorded = await record(call, CreateDeployment(app=name, change=change, strategy=strategy))
+    recorded = await record_deployment(call, CreateDeployment(app=name, change=change, strategy=strategy))
     warnings = list_update_warnings(call, recorded, pins)
     answer = DeploymentAnswer(recorded.deployment_id, short(recorded.app), "Deployment created successfully", warnings)
     return Response(answer, status=201)
@@ -182,19 +191,19 @@ async def get_status(call: Call) -> Response:
     return Response(deployment_progress(call.state, _deployment(call), call.now_s))
 
 
-async def _act(call: Call, command: AnyCommand, message: str) -> Response:
+async def _propose_and_respond(call: Call, command: AnyCommand, message: str) -> Response:
     await call.propose(command)
     return Response(Message(id=call.path["id"], message=message))
 
 
 async def execute(call: Call) -> Response:
     """Start a deployment."""
-    return await _act(call, ExecuteDeployment(call.path["id"]), "Deployment execution started")
+    return await _propose_and_respond(call, ExecuteDeployment(call.path["id"]), "Deployment execution started")
 
 
 async def rollback(call: Call) -> Response:
     """Roll back a deployment."""
-    return await _act(call, RollbackDeployment(_deployment(call).id), "Deployment rollback started")
+    return await _propose_and_respond(call, RollbackDeployment(_deployment(call).id), "Deployment rollback started")
 
 
 async def dismiss(call: Call) -> Response:
@@ -202,7 +211,7 @@ async def dismiss(call: Call) -> Response:
 
     This resolves the alert `rollout-failed`. The app is unchanged.
     """
-    return await _act(call, DismissDeployment(_deployment(call).id), "Deployment dismissed")
+    return await _propose_and_respond(call, DismissDeployment(_deployment(call).id), "Deployment dismissed")
 
 
 async def promote(call: Call) -> Response:
@@ -211,7 +220,7 @@ async def promote(call: Call) -> Response:
     An A/B test requires the name of the winning `variant`.
     """
     body = await call.decode_body(PromoteBody) if await call.has_body() else PromoteBody()
-    return await _act(call, PromoteDeployment(call.path["id"], body.variant), "Deployment promoted")
+    return await _propose_and_respond(call, PromoteDeployment(call.path["id"], body.variant), "Deployment promoted")
 
 
 async def update_app(call: Call) -> Response:
@@ -247,7 +256,7 @@ async def revert(call: Call) -> Response:
     if body.strategy is not None:
         refuse_problems((f"strategy.{name}", expected) for name, expected in body.strategy.problems())
     if isinstance(body.strategy, ABTesting):
-        raise InvalidRequest(f"strategy: expected another than ab-testing: {ONE_TEST}")
+        raise InvalidRequest(f"strategy: expected another than ab-testing: {AB_TEST_IN_SPEC_MESSAGE}")
     number = body.to if body.to is not None else app.history[-1].number - 1
     entry = next((entry for entry in app.history if entry.number == number), None)
     if entry is None and body.to is None and len(app.history) < 2:
@@ -262,18 +271,18 @@ async def revert(call: Call) -> Response:
         # The strategy's hooks may run other images, with the settings of either revision.
         authorise_data_access(call, app.spec)
         authorise_data_access(call, stored)
-    strategy = body.strategy or _way_back(app, entry)
+    strategy = body.strategy or _choose_rollback_strategy(app, entry)
     images = images_without_digest(strategy) if app.spec.resolve_image else []
     pins = image_pins.share_digests(await image_pins.resolve(call, images, spec.namespace), spec)
     command = CreateDeployment(
         app=app.name, change=Change(spec=spec), strategy=pins.pin_strategy(strategy), execute=True
     )
-    recorded = await record(call, command)
+    recorded = await record_deployment(call, command)
     message, warnings = f"Rollback to revision {number} started", list_update_warnings(call, recorded, pins, strategy)
     return Response(UpdateAnswer(short(app.name), recorded.deployment_id, message, warnings))
 
 
-def _way_back(app: App, entry: Revision) -> Strategy:
+def _choose_rollback_strategy(app: App, entry: Revision) -> Strategy:
     """Return the strategy for a rollback to `entry`: the app's own, or blue-green if its replicas are on standby."""
     own = app.spec.update_strategy or RollingUpdate()
     if app.standby is None or app.standby.revision != entry.revision or isinstance(own, BlueGreen):
@@ -361,4 +370,4 @@ ROUTES = (
         subject=_APP,
     ),
 )
-NOUNS = (DEPLOYMENT,)
+RESOURCE_TYPES = (DEPLOYMENT,)

@@ -13,9 +13,9 @@ from api.http.parameter import NAMESPACE
 from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
-from api.resources.noun import Noun, ReadContext
+from api.resources.noun import ReadContext, ResourceType
 from api.resources.route import Route
-from api.views.domain import DomainDetail, DomainItem, Routed, domain_detail, domain_item, list_domain_names
+from api.views.domain import DomainDetail, DomainItem, DomainRoutes, domain_detail, domain_item, list_domain_names
 from consensus.commands import SetDomainPage
 from consensus.model.domain_page import MAX_PAGE_BYTES
 from consensus.model.http_route import ascii_domain
@@ -31,7 +31,7 @@ def _detail(context: ReadContext, key: str) -> DomainDetail:
     return domain_detail(context.state, key, context.domains[key], context.now_s)
 
 
-DOMAIN = Noun(
+DOMAIN = ResourceType(
     name="Domain",
     plural="domains",
     permission="",
@@ -54,7 +54,7 @@ async def list_domains(call: Call) -> Response:
     context, namespace = call.read_context, call.query.text(NAMESPACE.name)
     state = context.state
 
-    def find_routes(domain: str) -> Routed:
+    def find_routes(domain: str) -> DomainRoutes:
         return [each for each in context.domains[domain] if namespace in (None, each[0].spec.namespace)]
 
     def item(domain: str) -> DomainItem:
@@ -120,4 +120,4 @@ ROUTES = (
         answer=DomainDetail,
     ),
 )
-NOUNS = (DOMAIN,)
+RESOURCE_TYPES = (DOMAIN,)

@@ -12,14 +12,14 @@ from consensus.model.backup import BackupSchedule
 from consensus.model.namespace import short
 from consensus.queries.dumps import map_apps
 from consensus.queries.recovery import format_archive_restore
-from runtime.volumes.backups.names import BackupName, list_candidates, owner_mark, parse_name
-from runtime.volumes.gateway import STORED
+from runtime.volumes.backups.names import BackupName, list_restore_candidates, owner_mark, parse_name
+from runtime.volumes.gateway import LIST_STORED_BACKUPS
 from runtime.volumes.results import VolumeError
 
-LISTING_S = 5.0
+LISTING_TIMEOUT_S = 5.0
 
 
-async def warn_of_earlier_backups(
+async def warn_about_earlier_backups(
     call: Call, schedule: BackupSchedule, *, unless_like: BackupName | None = None
 ) -> str:
     """Return a warning with the command that restores the latest such backup, or "" if there are none.
@@ -27,10 +27,10 @@ async def warn_of_earlier_backups(
     With `unless_like`, only backups of a different data lineage than that backup's count.
     """
     state, spec = call.deps.replica.state, schedule.spec
-    volume, stored, failure = state.volumes[spec.volume], None, f"no response within {LISTING_S:g} s"
-    with trio.move_on_after(LISTING_S):
+    volume, stored, failure = state.volumes[spec.volume], None, f"no response within {LISTING_TIMEOUT_S:g} s"
+    with trio.move_on_after(LISTING_TIMEOUT_S):
         try:
-            stored = await call.deps.nodes.call(choose_data_node(call, volume, None), STORED, spec.name)
+            stored = await call.deps.nodes.call(choose_data_node(call, volume, None), LIST_STORED_BACKUPS, spec.name)
         except (ApiError, VolumeError) as error:
             failure = str(error)
     if stored is None:
@@ -46,7 +46,7 @@ async def warn_of_earlier_backups(
     others = [each for each in stored if each.name in names]
     if not others:
         return ""
-    last = names[(list_candidates(others, "" if spec.dump is None else spec.dump.kind) or others[:1])[-1].name]
+    last = names[(list_restore_candidates(others, "" if spec.dump is None else spec.dump.kind) or others[:1])[-1].name]
     database = next((name for name, app in map_apps(state, volume.name).items() if app.spec.database), None)
     archive = ""
     if database is not None and spec.dump is None:

@@ -18,9 +18,9 @@ from consensus.model.task import Task
 from consensus.outcomes import refuse_level
 from consensus.rights.access import Access
 from runtime.container_access import ExecStream, GatewayError
-from runtime.engine.docker.exec_kill import KILL_TIMEOUT_S, MARK, SCRIPT
+from runtime.engine.docker.exec_kill import KILL_TIMEOUT_S, MARKER_VARIABLE, SCRIPT
 
-_SETTINGS_SINCE = 3
+_EXEC_SETTINGS_LEVEL = 3
 """The feature level from which all nodes support a command's user, working directory and environment."""
 
 
@@ -32,11 +32,11 @@ async def exec_in_container(call: SocketCall) -> None:
     columns = query.integer("columns", least=1, most=exec_socket.MAX_SIZE)
     rows = query.integer("rows", least=1, most=exec_socket.MAX_SIZE)
     user, workdir, env = query.text("user") or "", query.text("workdir") or "", _env(query.text("env"))
-    if (user or workdir or env) and deps.replica.state.feature_level < _SETTINGS_SINCE:
-        raise translate_refusal(refuse_level(deps.replica.state.feature_level, _SETTINGS_SINCE))
-    _note(call, task, "exec", " ".join(command))
-    mark = secrets.token_hex(8) if deps.replica.state.feature_level >= _SETTINGS_SINCE else ""
-    env = {**env, MARK: mark} if mark else env
+    if (user or workdir or env) and deps.replica.state.feature_level < _EXEC_SETTINGS_LEVEL:
+        raise translate_refusal(refuse_level(deps.replica.state.feature_level, _EXEC_SETTINGS_LEVEL))
+    _record_in_audit_log(call, task, "exec", " ".join(command))
+    mark = secrets.token_hex(8) if deps.replica.state.feature_level >= _EXEC_SETTINGS_LEVEL else ""
+    env = {**env, MARKER_VARIABLE: mark} if mark else env
     opened = deps.containers.exec(task, command, tty=tty, container=container, env=env, user=user, workdir=workdir)
     async with opened as stream:
         await call.socket.accept()
@@ -52,7 +52,7 @@ async def exec_in_container(call: SocketCall) -> None:
 
 async def _kill(call: SocketCall, task: Task, container: str, user: str, mark: str) -> None:
     """Kill all processes of a command whose user has lost access. The client may already have disconnected."""
-    command = ["/bin/sh", "-c", SCRIPT, f"{MARK}={mark}"]
+    command = ["/bin/sh", "-c", SCRIPT, f"{MARKER_VARIABLE}={mark}"]
     problem = f"timed out after {KILL_TIMEOUT_S:g} s"
     with trio.move_on_after(KILL_TIMEOUT_S, shield=True):
         try:
@@ -65,7 +65,7 @@ async def _kill(call: SocketCall, task: Task, container: str, user: str, mark: s
         except GatewayError as error:
             problem = str(error)
     if problem:
-        _note(call, task, "exec", f"the command of a user without access may still run: {problem}")
+        _record_in_audit_log(call, task, "exec", f"the command of a user without access may still run: {problem}")
 
 
 def _env(text: str | None) -> dict[str, str]:
@@ -82,7 +82,7 @@ async def forward_port(call: SocketCall) -> None:
     port = call.query.integer("port", least=1, most=65535)
     if port is None:
         raise InvalidRequest("parameter 'port': expected a port of the container, got none")
-    _note(call, task, "port-forward", f"port {port}")
+    _record_in_audit_log(call, task, "port-forward", f"port {port}")
     async with deps.containers.connect(task, port) as stream:
         await call.socket.accept()
         await _relay(call, stream)
@@ -98,9 +98,9 @@ def _find(call: SocketCall) -> Task:
     return task
 
 
-def _note(call: SocketCall, task: Task, action: str, message: str) -> None:
+def _record_in_audit_log(call: SocketCall, task: Task, action: str, message: str) -> None:
     """Record an exec or port-forward action in the audit log."""
-    call.services.journal.note_request(
+    call.services.journal.record_request(
         call.identity,
         address=call.address,
         action=f"WS /containers/{{container_id}}/{action}",

@@ -18,7 +18,7 @@ from api.http.responses import Message, Response
 from api.resources.names import get_read_need
 from api.resources.route import Route
 from api.routes.new_stacks import choose_branch
-from api.routes.stacks import parse_stack_name, plan_detachment
+from api.routes.stacks import parse_stack_name, plan_git_disconnect
 from api.views.pipeline import PipelineDetail
 from api.views.stack_source import StackSourceBody
 from consensus.apply.pipeline_run import runs_of
@@ -31,11 +31,11 @@ from consensus.outcomes import RunStarted, refuse_level
 from consensus.queries.git_stacks import find_stack_pipeline, map_rotated_secrets
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stack_deploys import list_deploys
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 from consensus.store.names import find_key
 from consensus.store.state import State
 
-_DEPLOY = Need(Access.OPERATE, "apps:create")
+_DEPLOY = RequiredPermission(Access.OPERATE, "apps:create")
 
 
 class StackRollbackBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -103,7 +103,7 @@ async def detach_stack(call: Call) -> Response:
     The apps keep running. The stack's pipeline is deleted together with its runs.
     """
     name = _require_pipeline(call).namespace
-    operations = plan_detachment(call.state, name)
+    operations = plan_git_disconnect(call.state, name)
     await run_atomically(call, list(operations.values()), titles=list(operations))
     return Response(Message(name=name, message="Stack detached successfully"))
 
@@ -118,7 +118,7 @@ async def roll_back_stack(call: Call) -> Response:
     call.identity.authorise_in(_DEPLOY, pipeline.namespace)
     advice = "" if body.commit else _advise_settings_rollback(call.state, pipeline.namespace)
     commit = _choose_commit(call.state, pipeline, body.commit, advice)
-    warnings = await _warn_of_variables(call, pipeline, commit, body.deploy, has_advice=bool(advice))
+    warnings = await _warn_about_variables(call, pipeline, commit, body.deploy, has_advice=bool(advice))
     warnings += [f"this rollback changes only the code; {advice}"] * bool(advice)
     outcome = await call.propose(RollBackPipeline(pipeline.name, commit))
     if not isinstance(outcome, RunStarted):
@@ -152,7 +152,7 @@ def _is_kept_by_rollback(row: StackDeploy) -> bool:
     return bool(kinds) and kinds <= {"domain", "database", "service"}
 
 
-async def _warn_of_variables(
+async def _warn_about_variables(
     call: Call, pipeline: Pipeline, commit: Commit, number: int | None, *, has_advice: bool
 ) -> list[str]:
     """Warn about the variables that the rollback does not restore, and if the commit is already deployed."""
@@ -165,7 +165,7 @@ async def _warn_of_variables(
     ]
     if running is not None and running.commit.hash == commit.hash:
         warnings.append(f"commit {commit.hash[:10]} is already deployed, so this rollback does not change the code")
-    if rows and call.identity.reach(SEE_ENV).holds(stack):
+    if rows and call.identity.reach(VIEW_ENV).holds(stack):
         row = rows[-1]
         names = await list_newer_variables(call, stack, row.objects)
         rotated = map_rotated_secrets(call.state, pipeline, row.created_at_s)

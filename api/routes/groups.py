@@ -11,7 +11,7 @@ from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
@@ -57,7 +57,7 @@ def group_item(group: Group) -> GroupItem:
     )
 
 
-GROUP = Noun(
+GROUP = ResourceType(
     name="Group",
     plural="groups",
     permission="groups:read",
@@ -84,10 +84,10 @@ async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
         raise
 
 
-def _require_rights_of(call: Call, name: str) -> None:
+def _require_group_permissions(call: Call, name: str) -> None:
     """Raise PermissionDenied if the group exists and has a permission that the client lacks."""
     if (group := call.state.groups.get(name)) is not None:
-        delegation.require_rights(call, grants.of_roles(call.state, group.roles), what=f"group {name}")
+        delegation.require_permissions(call, grants.of_roles(call.state, group.roles), what=f"group {name}")
 
 
 async def create_group(call: Call) -> Response:
@@ -102,7 +102,7 @@ async def update_group(call: Call) -> Response:
     """Replace the roles and members of a group."""
     name, body = call.path["group_name"], await call.decode_body(GroupUpdate, answer=GroupItem)
     group = Group(name=name, roles=body.roles, members=body.members, created_at_s=call.now_s)
-    _require_rights_of(call, name)
+    _require_group_permissions(call, name)
     await _propose(call, UpdateGroup(group=group))
     return Response(Message(name=name, message="Group updated successfully"))
 
@@ -110,7 +110,7 @@ async def update_group(call: Call) -> Response:
 async def delete_group(call: Call) -> Response:
     """Delete a group."""
     name = call.path["group_name"]
-    _require_rights_of(call, name)
+    _require_group_permissions(call, name)
     await call.propose(DeleteGroup(name=name))
     return Response(Message(name=name, message="Group deleted successfully"))
 
@@ -149,4 +149,4 @@ ROUTES = (
         subject=_GROUP,
     ),
 )
-NOUNS = (GROUP,)
+RESOURCE_TYPES = (GROUP,)

@@ -10,7 +10,7 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.auth.authenticator import bearer
+from api.auth.authenticator import parse_bearer
 from api.containers.replica_containers import CONTAINER, choose_container
 from api.deps import ClusterView
 from api.dispatch.call import Call
@@ -19,16 +19,16 @@ from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.containers import find as find_container
-from api.routes.nodes import find as find_node
-from api.views.container import UNKNOWN, out_of_sight, time_or_none
+from api.routes.nodes import get_path_node as find_node
+from api.views.container import UNKNOWN, is_state_unknown, time_or_none
 from api.views.health_counts import HealthCounts
 from consensus.apply.node import health_word
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.part_alerts import list_failing_parts
+from consensus.model.part_alerts import list_failing_components
 from consensus.model.task import TaskState, TaskStatus
-from consensus.rights.access import Access, Need
-from consensus.rights.reach import EVERYWHERE, NOWHERE, Reach
+from consensus.rights.access import Access, RequiredPermission
+from consensus.rights.reach import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
@@ -143,9 +143,9 @@ class NodeHealthAnswer(Struct, frozen=True, kw_only=True):
     health_history: list[NodeHistoryEntry]
 
 
-COUNTED = Need(Access.VIEW, "containers:read")
+HEALTH_COUNT_NEED = RequiredPermission(Access.VIEW, "containers:read")
 """The permission that a client needs for a container to be included in its health counts."""
-_DEGRADING = (AlertKind.POOL_FAILED, AlertKind.LINK_BROKEN, AlertKind.DISK_SLOW)
+_DEGRADING_ALERT_KINDS = (AlertKind.POOL_FAILED, AlertKind.LINK_BROKEN, AlertKind.DISK_SLOW)
 """Alert kinds that mark the cluster as degraded even if they are not critical, since they are its own faults."""
 
 
@@ -159,7 +159,7 @@ def _component(total: int, healthy: int, unhealthy: int, unchecked: int = 0) -> 
     return Component(word, total, healthy, unhealthy, unchecked)
 
 
-def _count_components(state: State, reach: Reach, known: HealthCounts) -> Components:
+def _count_components(state: State, reach: NamespaceScope, known: HealthCounts) -> Components:
     ready, counts = known.count(state, reach)
     return Components(
         nodes=_component(len(state.nodes), ready, len(state.nodes) - ready),
@@ -168,7 +168,7 @@ def _count_components(state: State, reach: Reach, known: HealthCounts) -> Compon
     )
 
 
-def _count_alerts(state: State, reach: Reach, severity: Severity) -> int:
+def _count_alerts(state: State, reach: NamespaceScope, severity: Severity) -> int:
     keys = state.get_members(lookups.ALERTS_BY_SEVERITY, severity)
     if reach.everywhere or reach.nowhere:
         return len(keys) if reach.everywhere else 0
@@ -186,7 +186,7 @@ def _without_leader(known: Components, state: State, cluster: ClusterView) -> Co
     )
 
 
-def health_answer(state: State, cluster: ClusterView, reach: Reach, known: HealthCounts) -> HealthAnswer:
+def describe_health(state: State, cluster: ClusterView, reach: NamespaceScope, known: HealthCounts) -> HealthAnswer:
     """Compute the cluster's health. Only the containers, services and alerts in the scope `reach` are counted."""
     state = cluster.add_observations(state)
     components, stale = _count_components(state, reach, known), cluster.leader_id is None
@@ -196,12 +196,14 @@ def health_answer(state: State, cluster: ClusterView, reach: Reach, known: Healt
     severities = (Severity.CRITICAL, Severity.WARNING, Severity.INFO)
     # Use this node's own view of its components, which is current even while there is no leader to report to.
     failing = [
-        each for each in list_failing_parts(state.list_alerts(AlertKind.PART_FAILED)) if each[0] != cluster.node_id
+        each for each in list_failing_components(state.list_alerts(AlertKind.PART_FAILED)) if each[0] != cluster.node_id
     ]
     failing += [(cluster.node_id, part) for part in cluster.failing_parts]
     # The overall status is that of the whole cluster, regardless of what the client may see.
     is_alarmed = state.get_members(lookups.ALERTS_BY_SEVERITY, Severity.CRITICAL)
-    is_whole = words == {"healthy"} and not (failing or is_alarmed or any(map(state.list_alerts, _DEGRADING)))
+    is_whole = words == {"healthy"} and not (
+        failing or is_alarmed or any(map(state.list_alerts, _DEGRADING_ALERT_KINDS))
+    )
     return HealthAnswer(
         status="unhealthy" if stale or cluster.unfit else "healthy" if is_whole else "degraded",
         components=components,
@@ -219,8 +221,8 @@ async def get_health(call: Call) -> Response:
     For a user who is limited to some namespaces, only the containers, services and alerts there are counted. If the
     cluster has tenants, none are counted for an unauthenticated request.
     """
-    reach = await _counted(call)
-    return Response(health_answer(call.state, call.deps.cluster, reach, call.services.health))
+    reach = await _find_counted_scope(call)
+    return Response(describe_health(call.state, call.deps.cluster, reach, call.services.health))
 
 
 async def get_readiness(call: Call) -> Response:
@@ -239,19 +241,19 @@ async def get_readiness(call: Call) -> Response:
     return Response(ReadinessAnswer(cluster.node_id, cluster.leader_id))
 
 
-async def _counted(call: Call) -> Reach:
+async def _find_counted_scope(call: Call) -> NamespaceScope:
     public, authorization = NOWHERE if call.state.tenants else EVERYWHERE, call.headers.get("authorization")
     try:
         if call.state.tenants:
             identity = await call.services.authenticator.identify(authorization, call.address)
-        elif (token := bearer(authorization or "")) is not None:
+        elif (token := parse_bearer(authorization or "")) is not None:
             # Monitors poll this route, so it neither contacts the leader nor counts a wrong password towards a lockout.
             identity = call.services.authenticator.identify_token(token)
         else:
             return public
     except ApiError:
         return public
-    reach = identity.reach(COUNTED)
+    reach = identity.reach(HEALTH_COUNT_NEED)
     return public if reach.nowhere else reach
 
 
@@ -268,7 +270,7 @@ async def get_container_health(call: Call) -> Response:
     return Response(
         ContainerHealthAnswer(
             id=task.id,
-            status=UNKNOWN if out_of_sight(call.state, task) else health.value,
+            status=UNKNOWN if is_state_unknown(call.state, task) else health.value,
             last_check=time_or_none(report.last_check_s),
             consecutive_failures=report.consecutive_failures,
             restart_count=task.status.restart_count,

@@ -16,18 +16,18 @@ from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.formats.compose.stored_variables import list_secret_variables
 from api.formats.helm import hiding, masking
-from api.formats.helm.changes import Change, Options
+from api.formats.helm.changes import ChangeOptions, ReleaseChange
 from api.formats.helm.charts.model import RenderedChart, overlay_values
 from api.formats.helm.hooks import Hook, is_hook, list_hooks
 from api.formats.helm.keeping import find_leftover_secrets
 from api.formats.helm.releases import (
-    SEE_VALUES,
+    VIEW_VALUES_PERMISSION,
     Revision,
     find_deployed_number,
     find_earlier_number,
     find_release_secret,
     get_release_name,
-    is_under_way,
+    is_in_progress,
     list_release_secrets,
     load_revision,
     read_progress,
@@ -39,23 +39,23 @@ from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
-from api.resources.noun import Noun, ReadContext
+from api.resources.noun import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes.helm_charts import NAMESPACE
-from api.specs.stored_inputs import rely_on
+from api.specs.stored_inputs import limit_to_author_permissions
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, Name, short
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.secret import Secret
-from consensus.model.urls import without_login
+from consensus.model.urls import without_credentials
 from consensus.model.versions import HELM_KIND, version_id
 from consensus.queries.namespaces import map_namespaces
-from consensus.rights.access import SEE_ENV, Access
+from consensus.rights.access import VIEW_ENV, Access
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
-_ANSWER_S = 25.0
+_RESPONSE_WAIT_S = 25.0
 """How long a request waits for hooks before it responds. Proxies often cut connections after 30 or 60 s."""
 
 
@@ -215,7 +215,7 @@ def _make_item(state: State, secret: Secret) -> HelmReleaseItem:
     return HelmReleaseItem(
         name=get_release_name(secret),
         namespace=secret.namespace,
-        chart=without_login(secret.labels.get("chart", "")),
+        chart=without_credentials(secret.labels.get("chart", "")),
         version=secret.labels.get("version", ""),
         status=read_status(state, secret),
         revision=secret.version,
@@ -227,7 +227,7 @@ def _is_visible(context: ReadContext, key: str) -> bool:
     return context.identity.reach(get_read_need("apps")).holds(context.state.secrets[key].namespace)
 
 
-HELM_RELEASE = Noun(
+HELM_RELEASE = ResourceType(
     name="HelmRelease",
     plural="helm_releases",
     permission="",
@@ -247,9 +247,9 @@ def _require_release(call: Call) -> Secret:
     """
     namespace, name = call.query.text(NAMESPACE.name) or DEFAULT, call.path["release_name"]
     secret, visible = find_release_secret(call.state, namespace, name), call.identity.reach(get_read_need("apps"))
-    if secret is None or not (visible | call.identity.reach(SEE_VALUES)).holds(namespace):
+    if secret is None or not (visible | call.identity.reach(VIEW_VALUES_PERMISSION)).holds(namespace):
         raise NotFound(f"there is no release {name!r} in namespace {namespace!r}")
-    call.identity.authorise_in(SEE_VALUES, namespace)
+    call.identity.authorise_in(VIEW_VALUES_PERMISSION, namespace)
     return secret
 
 
@@ -260,13 +260,13 @@ async def get_release(call: Call) -> Response:
     revision = load_revision(call, secret, number)
     name, namespace, state = get_release_name(secret), secret.namespace, call.state
     progress = read_progress(secret)
-    is_over = number == secret.version and not is_under_way(state, progress)
+    is_over = number == secret.version and not is_in_progress(state, progress)
     secrets = hiding.find_secret_values(revision.objects)
     variables = _list_secret_values(call, namespace, revision)
     answer = HelmReleaseDetail(
         name=name,
         namespace=namespace,
-        chart=without_login(revision.chart),
+        chart=without_credentials(revision.chart),
         version=revision.version,
         status=read_status(state, secret, number),
         revision=number,
@@ -328,14 +328,14 @@ async def install(call: Call) -> Response:
     body = await call.decode_body(HelmReleaseBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
     # Authorise before rendering, which may take a minute of CPU time and uses the repository's credentials.
-    call.identity.authorise_in(SEE_ENV, namespace)
+    call.identity.authorise_in(VIEW_ENV, namespace)
     if find_release_secret(call.state, namespace, body.name) is not None:
         path = f"/helm/releases/{body.name}?namespace={namespace}"
         raise Conflict(f"release {body.name!r} already exists; PUT {path} upgrades it")
     known, values = find_leftover_secrets(call, namespace, body.name), hiding.restore_hidden(body.values, {})
     made = await render_chart(call, body, name=body.name, namespace=namespace, values=values, revision=1, known=known)
     revision = _make_revision(call, body, values, made, "install", 1)
-    change = Change(call, None, namespace, body.name, revision, "install", _make_options(body))
+    change = ReleaseChange(call, None, namespace, body.name, revision, "install", _make_options(body))
     return await _change_release(call, change, body, "Chart installed successfully", status=201)
 
 
@@ -352,13 +352,13 @@ async def upgrade(call: Call) -> Response:
     if values != body.values or any(
         is_hook(each) and each["kind"] in ("Secret", "ConfigMap") for each in present.objects
     ):
-        rely_on(call, secret, namespace, find_deployed_number(secret))
+        limit_to_author_permissions(call, secret, namespace, find_deployed_number(secret))
     made = await render_chart(
         call, body, name=name, namespace=namespace, values=values, revision=number, known=present.objects
     )
     body = replace(body, decrypted=list(dict.fromkeys([*body.decrypted, *_list_reused(present, values)])))
     revision = _make_revision(call, body, values, made, "upgrade", number)
-    change = Change(call, secret, namespace, name, revision, "upgrade", _make_options(body))
+    change = ReleaseChange(call, secret, namespace, name, revision, "upgrade", _make_options(body))
     return await _change_release(call, change, body, "Release upgraded successfully")
 
 
@@ -374,7 +374,7 @@ async def rollback(call: Call) -> Response:
     secret = _require_release(call)
     number = body.revision or find_earlier_number(secret)
     earlier = load_revision(call, secret, number)
-    rely_on(call, secret, secret.namespace, number)
+    limit_to_author_permissions(call, secret, secret.namespace, number)
     revision = replace(
         earlier,
         number=secret.version + 1,
@@ -382,7 +382,9 @@ async def rollback(call: Call) -> Response:
         reason=f"rollback to {number}",
         description="",
     )
-    change = Change(call, secret, secret.namespace, get_release_name(secret), revision, "rollback", _make_options(body))
+    change = ReleaseChange(
+        call, secret, secret.namespace, get_release_name(secret), revision, "rollback", _make_options(body)
+    )
     return await _change_release(call, change, body, f"Release rolled back to revision {number}")
 
 
@@ -394,14 +396,16 @@ async def uninstall(call: Call) -> Response:
     secret = _require_release(call)
     # Load all revisions: secrets and config files that were removed from the chart are kept until now, for rollbacks.
     revisions = {number: load_revision(call, secret, number) for number in secret.versions}
-    options = Options(
+    options = ChangeOptions(
         hooks=not call.query.boolean("no_hooks"),
         hook_timeout_s=_parse_seconds(call.query.text("timeout") or "5m"),
     )
     name, present = get_release_name(secret), revisions[find_deployed_number(secret)]
-    rely_on(call, secret, secret.namespace, find_deployed_number(secret))
-    change = Change(call, secret, secret.namespace, name, present, "delete", options, unwanted=list(revisions.values()))
-    over = await _carry_out(call, change, detach=call.query.boolean("detach"))
+    limit_to_author_permissions(call, secret, secret.namespace, find_deployed_number(secret))
+    change = ReleaseChange(
+        call, secret, secret.namespace, name, present, "delete", options, unwanted=list(revisions.values())
+    )
+    over = await _execute_change(call, change, detach=call.query.boolean("detach"))
     message = "Release uninstalled successfully" if over else "Release is being uninstalled: its hooks run"
     return Response(Message(name=name, message=message))
 
@@ -421,10 +425,10 @@ async def test(call: Call) -> Response:
     chosen += [
         each for each in revision.objects if revision.decrypted and each["kind"] == "ConfigMap" and not is_hook(each)
     ]
-    options = Options(hook_timeout_s=_parse_seconds(body.timeout))
-    rely_on(call, secret, secret.namespace, find_deployed_number(secret))
-    change = Change(call, secret, secret.namespace, name, replace(revision, objects=chosen), "test", options)
-    over = await _carry_out(call, change, detach=body.detach)
+    options = ChangeOptions(hook_timeout_s=_parse_seconds(body.timeout))
+    limit_to_author_permissions(call, secret, secret.namespace, find_deployed_number(secret))
+    change = ReleaseChange(call, secret, secret.namespace, name, replace(revision, objects=chosen), "test", options)
+    over = await _execute_change(call, change, detach=body.detach)
     return _make_response(call, change, "Tests succeeded" if over else "Tests are running")
 
 
@@ -433,7 +437,7 @@ def _make_revision(
 ) -> Revision:
     return Revision(
         number=number,
-        chart=without_login(body.chart),
+        chart=without_credentials(body.chart),
         version=made.version,
         app_version=made.app_version,
         values=values,
@@ -454,13 +458,13 @@ def _parse_seconds(timeout: Duration) -> float:
         raise InvalidRequest(f"timeout: {error}") from None
 
 
-def _make_options(body: HelmChangeBody | HelmRollbackBody) -> Options:
-    return Options(hooks=body.hooks, hook_timeout_s=_parse_seconds(body.timeout), wait=body.wait)
+def _make_options(body: HelmChangeBody | HelmRollbackBody) -> ChangeOptions:
+    return ChangeOptions(hooks=body.hooks, hook_timeout_s=_parse_seconds(body.timeout), wait=body.wait)
 
 
 async def _change_release(
     call: Call,
-    change: Change,
+    change: ReleaseChange,
     body: HelmChangeBody | HelmRollbackBody,
     message: str,
     *,
@@ -470,20 +474,20 @@ async def _change_release(
         await trio.to_thread.run_sync(change.check)
         await change.plan()
         return _make_response(call, change, "Nothing was changed")
-    over = await _carry_out(call, change, detach=body.detach)
+    over = await _execute_change(call, change, detach=body.detach)
     return _make_response(call, change, message if over else "Hooks are running", status=status)
 
 
-async def _carry_out(call: Call, change: Change, *, detach: bool) -> bool:
+async def _execute_change(call: Call, change: ReleaseChange, *, detach: bool) -> bool:
     """Execute a change, and return whether it has finished. Raises ApiError.
 
     A change with slow hooks continues in the background.
     """
     await trio.to_thread.run_sync(change.check)
     if change.is_long:
-        await change.check_rights()
+        await change.check_permissions()
         call.services.background.start(f"release {change.namespace}/{change.name}", change.run)
-        with trio.move_on_after(_ANSWER_S):
+        with trio.move_on_after(_RESPONSE_WAIT_S):
             await (change.begun if detach else change.done).wait()
         if not change.begun.is_set():
             raise Timeout("the change has not started yet, but still may: see the status of the release")
@@ -503,12 +507,12 @@ def _hide_in_notes(call: Call, namespace: str, revision: Revision) -> str:
     return masking.hide_in_text(revision.notes, hiding.find_secret_values(revision.objects) | variables)
 
 
-def _make_response(call: Call, change: Change, message: str, *, status: int = 200) -> Response:
+def _make_response(call: Call, change: ReleaseChange, message: str, *, status: int = 200) -> Response:
     secret, revision = find_release_secret(call.state, change.namespace, change.name), change.revision
     answer = HelmReleaseAnswer(
         name=change.name,
         namespace=change.namespace,
-        chart=without_login(revision.chart),
+        chart=without_credentials(revision.chart),
         version=revision.version,
         revision=change.number,
         status="" if secret is None else read_status(call.state, secret),
@@ -569,4 +573,4 @@ ROUTES = (
         answer=Message,
     ),
 )
-NOUNS = (HELM_RELEASE,)
+RESOURCE_TYPES = (HELM_RELEASE,)

@@ -13,15 +13,15 @@ from api.formats.compose.stored_variables import list_secret_variables
 from api.formats.helm import hiding, masking
 from api.formats.helm.charts.model import ChartRepository, ChartSearch, ChartVersion
 from api.formats.helm.charts.service import HelmCharts
-from api.formats.helm.releases import SEE_VALUES, find_deployed_number, find_release_secret, load_revision
+from api.formats.helm.releases import VIEW_VALUES_PERMISSION, find_deployed_number, find_release_secret, load_revision
 from api.formats.helm.repositories import list_repository_names, load_repository
-from api.formats.helm.sources import ChartSource, attempt, fetch_archive, render_chart
+from api.formats.helm.sources import ChartSource, fetch_archive, render_chart, translate_chart_errors
 from api.http.errors import ApiError
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
 from api.resources.route import Route
 from consensus.model.namespace import DEFAULT, Name
-from consensus.rights.access import SEE_ENV, Access
+from consensus.rights.access import VIEW_ENV, Access
 
 NAMESPACE = Parameter("namespace", description="the namespace of the release; by default `default`")
 
@@ -109,7 +109,7 @@ async def search_charts(call: Call) -> Response:
     async def look(name: str) -> None:
         try:
             repository = load_repository(call, name)
-            versions = await attempt(charts.search(repository, search))
+            versions = await translate_chart_errors(charts.search(repository, search))
         except ApiError as error:
             warnings.append(f"repository {name}: {error.message.removeprefix('chart: ')}")
             return
@@ -127,7 +127,7 @@ async def fetch_chart(call: Call) -> Response:
     """Download a Helm chart."""
     body = await call.decode_body(HelmChartBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
-    call.identity.authorise_in(SEE_ENV, namespace)
+    call.identity.authorise_in(VIEW_ENV, namespace)
     return Response(HelmChartAnswer(archive=await fetch_archive(call, body, namespace)))
 
 
@@ -135,12 +135,12 @@ async def template(call: Call) -> Response:
     """Render a Helm chart without installing it."""
     body = await call.decode_body(HelmTemplateBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
-    call.identity.authorise_in(SEE_ENV, namespace)
+    call.identity.authorise_in(VIEW_ENV, namespace)
     secret = find_release_secret(call.state, namespace, body.name)
     number, known, present = 1, [], {}
     decrypted: set[str] = set()
     if secret is not None:
-        call.identity.authorise_in(SEE_VALUES, namespace)
+        call.identity.authorise_in(VIEW_VALUES_PERMISSION, namespace)
         deployed = load_revision(call, secret, find_deployed_number(secret))
         number, known, present = secret.version + 1, deployed.objects, deployed.values
         decrypted = deployed.decrypted_texts
@@ -163,7 +163,7 @@ async def template(call: Call) -> Response:
     return Response(answer)
 
 
-_DEPLOYERS: Mapping[str, Any] = {"access": SEE_ENV.access, "permission": SEE_ENV.permission, "sifted": True}
+_DEPLOYERS: Mapping[str, Any] = {"access": VIEW_ENV.access, "permission": VIEW_ENV.permission, "sifted": True}
 """Access rules for users who may deploy in at least one namespace, because repositories may have credentials."""
 ROUTES = (
     Route(

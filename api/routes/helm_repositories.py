@@ -15,10 +15,10 @@ from api.http.errors import NotFound
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from consensus.model.namespace import DEFAULT, Name
-from consensus.model.urls import without_login
+from consensus.model.urls import without_credentials
 from consensus.rights.access import Access
 from consensus.store.state import State
 
@@ -47,11 +47,11 @@ class HelmRepositoryAnswer(HelmRepositoryItem, frozen=True, kw_only=True):
 
 def _item(state: State, name: str) -> HelmRepositoryItem:
     secret = find_repository_secret(state, name)
-    url = "" if secret is None else without_login(secret.labels.get("url", ""))
+    url = "" if secret is None else without_credentials(secret.labels.get("url", ""))
     return HelmRepositoryItem(name=name, url=url, is_oci=ChartRepository(url=url).is_oci)
 
 
-HELM_REPOSITORY = Noun(
+HELM_REPOSITORY = ResourceType(
     name="HelmRepository",
     plural="helm_repositories",
     permission="",
@@ -116,4 +116,4 @@ ROUTES = (
         replicated=False,
     ),
 )
-NOUNS = (HELM_REPOSITORY,)
+RESOURCE_TYPES = (HELM_REPOSITORY,)

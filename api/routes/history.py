@@ -18,16 +18,16 @@ from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import split
 from consensus.model.quantity import duration_s
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from runtime.history.sampler import READ_USAGE
 from runtime.history.usage import Grouping, UsageQuery
 
-SHORTEST_STEP_S = 15
-KEPT_S = 6 * 3600
-USUAL_RANGE_S = 3600
-USUAL_STEPS = 120
+MIN_STEP_S = 15
+RETENTION_S = 6 * 3600
+DEFAULT_RANGE_S = 3600
+DEFAULT_STEPS = 120
 _GROUPINGS: tuple[Grouping, ...] = get_args(Grouping)
-_NODES = Need(Access.VIEW, "nodes:read")
+_NODES = RequiredPermission(Access.VIEW, "nodes:read")
 
 
 class History(Struct, frozen=True, kw_only=True):
@@ -67,14 +67,14 @@ async def get_history(call: Call) -> Response:
 def _query(call: Call) -> UsageQuery:
     """Parse the request's parameters into a usage query. Raises InvalidRequest."""
     given, app = call.query, call.query.text("app")
-    by = given.text("by") or _usual_grouping(call, app)
+    by = given.text("by") or _default_grouping(call, app)
     if by not in _GROUPINGS:
         raise InvalidRequest(f"parameter 'by': expected one of {', '.join(_GROUPINGS)}, got {by[:40]!r}")
     if app is not None and by == "node":
         raise InvalidRequest("parameter 'app': expected together with by=app or by=container")
     until_s = min(call.now_s, given.time_s("until") or call.now_s)
     since_s = given.time_s("since")
-    since_s = max(until_s - USUAL_RANGE_S if since_s is None else since_s, call.now_s - KEPT_S)
+    since_s = max(until_s - DEFAULT_RANGE_S if since_s is None else since_s, call.now_s - RETENTION_S)
     if since_s > until_s:
         raise InvalidRequest("parameter 'until': expected a time after 'since', within the last 6 hours")
     step_s = _step_s(call, until_s - since_s)
@@ -82,11 +82,11 @@ def _query(call: Call) -> UsageQuery:
     if app is not None:
         row = _owner(call, app)
         prefix, app = split(app)
-        namespace = prefix or call.usual_namespace if row is None else row.spec.namespace
+        namespace = prefix or call.default_namespace if row is None else row.spec.namespace
     return UsageQuery(by=by, since_s=since_s, until_s=until_s, step_s=step_s, namespace=namespace, app=app or "")
 
 
-def _usual_grouping(call: Call, app: str | None) -> Grouping:
+def _default_grouping(call: Call, app: str | None) -> Grouping:
     if app is not None:
         return "container"
     return "app" if call.identity.reach(_NODES).nowhere else "node"
@@ -98,16 +98,16 @@ def _owner(call: Call, name: str) -> App | Job | None:
 
 
 def _step_s(call: Call, range_s: float) -> int:
-    """Return the interval length in seconds, rounded up to a multiple of SHORTEST_STEP_S. Raises InvalidRequest."""
+    """Return the interval length in seconds, rounded up to a multiple of MIN_STEP_S. Raises InvalidRequest."""
     text = call.query.text("step")
     if text is None:
-        step_s = range_s / USUAL_STEPS
+        step_s = range_s / DEFAULT_STEPS
     else:
         try:
             step_s = duration_s(text)
         except ValueError as error:
             raise InvalidRequest(f"parameter 'step': {error}") from None
-    return max(1, -int(-step_s // SHORTEST_STEP_S)) * SHORTEST_STEP_S
+    return max(1, -int(-step_s // MIN_STEP_S)) * MIN_STEP_S
 
 
 ROUTES = (

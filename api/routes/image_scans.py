@@ -60,9 +60,9 @@ async def scan_image(call: Call) -> Response:
     """
     body = await call.decode_body(ScanBody)
     refuse_problems(image_problems("image", body.image))
-    namespace = body.namespace or call.usual_namespace
+    namespace = body.namespace or call.default_namespace
     call.require(namespace)
-    image, problem = await _resolved(call, body.image, namespace)
+    image, problem = await _resolve_digest(call, body.image, namespace)
     report = await call.deps.scans.scan(image, namespace, confirmed=bool(digest_in(image)) and not problem)
     result, against = report.scan, objections(call.state, image, report.scan, namespace, call.now_s)
     call.note(f"vulnerabilities found: {len(report.vulnerabilities)}")
@@ -85,7 +85,7 @@ async def scan_image(call: Call) -> Response:
     )
 
 
-async def _resolved(call: Call, image: str, namespace: str) -> tuple[str, str]:
+async def _resolve_digest(call: Call, image: str, namespace: str) -> tuple[str, str]:
     """Return the image pinned to the digest that a deploy would use, and an error message if its registry failed."""
     resolve = call.deps.resolve_image
     try:

@@ -14,7 +14,7 @@ from api.resources.listing import Listing
 from api.resources.route import Route
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, Name
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 from runtime.container_access import NodeUnreachable
 from runtime.images.node import LIST, PROGRESS, PRUNE, PULL, PruneRequest, PullRequest
@@ -136,7 +136,7 @@ class ImagesPrunedAnswer(Struct, frozen=True):
     message: str
 
 
-async def _everywhere(
+async def _collect_from_nodes(
     state: State, nodes: Nodes, node_id: str | None, service: Service[None, list[T]]
 ) -> tuple[list[tuple[str, T]], list[str]]:
     """Call `service` on one node or all, and return the (node ID, item) pairs and the nodes that did not respond.
@@ -151,9 +151,9 @@ async def _everywhere(
     return found, [problem.node_id for problem in problems]
 
 
-async def images_on(state: State, nodes: Nodes, node_id: str | None) -> list[ImageItem]:
+async def list_node_images(state: State, nodes: Nodes, node_id: str | None) -> list[ImageItem]:
     """List the images on one node or on all nodes, sorted by name. Raises GatewayErrors and InvalidRequest."""
-    found, unanswered = await _everywhere(state, nodes, node_id, LIST)
+    found, unanswered = await _collect_from_nodes(state, nodes, node_id, LIST)
     found.sort(key=lambda each: (each[1].names or each[1].digests, each[0]))
     return [
         ImageItem(
@@ -172,18 +172,20 @@ async def images_on(state: State, nodes: Nodes, node_id: str | None) -> list[Ima
     ]
 
 
-def _chosen(call: Call) -> str | None:
+def _get_node_filter(call: Call) -> str | None:
     return call.query.text("node") or call.query.text("node_id")
 
 
 async def list_images(call: Call) -> Response:
     """List the images on the nodes."""
-    return await call.paginate(await images_on(call.state, call.deps.nodes, _chosen(call)), lambda item: item)
+    return await call.paginate(
+        await list_node_images(call.state, call.deps.nodes, _get_node_filter(call)), lambda item: item
+    )
 
 
 async def list_pulls(call: Call) -> Response:
     """List the image pulls in progress."""
-    found, unanswered = await _everywhere(call.state, call.deps.nodes, _chosen(call), PROGRESS)
+    found, unanswered = await _collect_from_nodes(call.state, call.deps.nodes, _get_node_filter(call), PROGRESS)
 
     def item(source: tuple[str, PullUnderWay]) -> PullItem:
         node_id, pull = source
@@ -203,7 +205,7 @@ async def pull(call: Call) -> Response:
     """Pull an image on one node or on all. The request returns when the pulls have finished."""
     body = await call.decode_body(ImagePullBody)
     # Anyone who may run containers in the namespace may use its registry credentials.
-    call.identity.authorise_in(Need(Access.OPERATE, "apps:create"), body.namespace)
+    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:create"), body.namespace)
     found, problems = await call_nodes(
         call.state, call.deps.nodes, body.node, PULL, PullRequest(body.image, body.namespace)
     )

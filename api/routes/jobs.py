@@ -12,10 +12,10 @@ from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InternalError, NotFound
 from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, answer_logs
+from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, respond_with_logs
 from api.specs import image_pins
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
@@ -25,7 +25,7 @@ from consensus.model.job import Job, JobSpec
 from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus, Run
 from consensus.outcomes import AnyOutcome, RunStarted
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 
 
 class JobAnswer(Struct, frozen=True, omit_defaults=True):
@@ -56,13 +56,13 @@ def _run(call: Call) -> Run:
     return run
 
 
-def _answer(name: str, outcome: AnyOutcome, message: str, warnings: Sequence[str] = ()) -> JobAnswer:
+def _make_job_response(name: str, outcome: AnyOutcome, message: str, warnings: Sequence[str] = ()) -> JobAnswer:
     if isinstance(outcome, RunStarted):
         return JobAnswer(short(name), outcome.run_id, outcome.task_ids, message, [*warnings])
     return JobAnswer(short(name), None, [], message, [*warnings])
 
 
-JOB = Noun(
+JOB = ResourceType(
     name="Job",
     plural="jobs",
     permission="jobs:read",
@@ -71,10 +71,10 @@ JOB = Noun(
     detail=lambda context, key: job_detail(context.state, context.state.jobs[key]),
     listing=Listing("jobs", JobItem),
     type=JobDetail,
-    env_need=Need(Access.OPERATE, "jobs:update"),
+    env_need=RequiredPermission(Access.OPERATE, "jobs:update"),
     as_json=frozenset({"spec"}),
 )
-RUN = Noun(
+RUN = ResourceType(
     name="Run",
     plural="runs",
     permission="jobs:read",
@@ -98,7 +98,7 @@ async def create(call: Call) -> Response:
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
     outcome = await call.propose(CreateJob(pins.pin_spec(spec)))
     warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
-    return Response(_answer(spec.name, outcome, "Job created successfully", warnings), status=201)
+    return Response(_make_job_response(spec.name, outcome, "Job created successfully", warnings), status=201)
 
 
 async def update(call: Call) -> Response:
@@ -117,7 +117,7 @@ async def update(call: Call) -> Response:
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace, before)
     outcome = await call.propose(UpdateJob(pins.pin_spec(spec)))
     warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
-    return Response(_answer(name, outcome, "Job updated successfully", warnings))
+    return Response(_make_job_response(name, outcome, "Job updated successfully", warnings))
 
 
 async def delete(call: Call) -> Response:
@@ -131,14 +131,14 @@ async def suspend(call: Call) -> Response:
     """Suspend the schedule of a job."""
     name = call.path["name"]
     outcome = await call.propose(SuspendJob(name, suspended=True))
-    return Response(_answer(name, outcome, "Job suspended successfully"))
+    return Response(_make_job_response(name, outcome, "Job suspended successfully"))
 
 
 async def resume(call: Call) -> Response:
     """Resume the schedule of a job."""
     name = call.path["name"]
     outcome = await call.propose(SuspendJob(name, suspended=False))
-    return Response(_answer(name, outcome, "Job resumed successfully"))
+    return Response(_make_job_response(name, outcome, "Job resumed successfully"))
 
 
 async def trigger(call: Call) -> Response:
@@ -147,7 +147,7 @@ async def trigger(call: Call) -> Response:
     outcome = await call.propose(TriggerJob(name))
     if not isinstance(outcome, RunStarted):
         raise InternalError(f"unexpected outcome of a trigger: {type(outcome).__name__}")
-    return Response(_answer(name, outcome, "Run started successfully"), status=201)
+    return Response(_make_job_response(name, outcome, "Run started successfully"), status=201)
 
 
 async def list_runs(call: Call) -> Response:
@@ -180,7 +180,7 @@ async def forget_run(call: Call) -> Response:
 async def get_run_logs(call: Call) -> Response | Raw | Stream:
     """Get the logs of all containers of a run."""
     run = _run(call)
-    return await answer_logs(call, make_run_source(run), call.state.specs[run.owner, run.revision])
+    return await respond_with_logs(call, make_run_source(run), call.state.specs[run.owner, run.revision])
 
 
 _JOB = Subject("jobs", "name")
@@ -298,7 +298,7 @@ ROUTES = (
         streams=LOG_STREAMS,
     ),
 )
-NOUNS = (
+RESOURCE_TYPES = (
     JOB,
     RUN,
 )

@@ -17,7 +17,7 @@ from api.dispatch.noun_routes import make_list_route
 from api.http.errors import Conflict, InternalError, InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
@@ -98,7 +98,7 @@ def token_item(token: JoinToken) -> JoinTokenItem:
     )
 
 
-JOIN_TOKEN = Noun(
+JOIN_TOKEN = ResourceType(
     name="JoinToken",
     plural="join_tokens",
     permission="cluster:create",
@@ -112,7 +112,7 @@ JOIN_TOKEN = Noun(
 
 async def get_token(call: Call) -> Response:
     """Get the join token for new nodes."""
-    delegation.require_lasting(call, "the cluster's join token")
+    delegation.require_non_expiring(call, "the cluster's join token")
     token = await call.deps.join_token()
     call.note()
     return Response(TokenAnswer(token))
@@ -123,7 +123,7 @@ async def rotate_join_token(call: Call) -> Response:
 
     Nodes can no longer join with the old token or with `cluster_secret`.
     """
-    delegation.require_lasting(call, "the cluster's join token")
+    delegation.require_non_expiring(call, "the cluster's join token")
     await call.propose(plan_rotation(call))
     if (cluster := call.state.cluster) is None:
         raise InternalError("the join token was replaced, but the state has no cluster")
@@ -234,4 +234,4 @@ ROUTES = (
         subject=Subject("join_tokens", "token_id"),
     ),
 )
-NOUNS = (JOIN_TOKEN,)
+RESOURCE_TYPES = (JOIN_TOKEN,)

@@ -13,13 +13,13 @@ from msgspec import Meta, Struct
 
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
-from api.dispatch.turns import taking_volume
+from api.dispatch.turns import lock_volume
 from api.http.byte_body import Archive
 from api.http.errors import Conflict
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, confirm_writer, read_compression
@@ -28,7 +28,7 @@ from api.views.volume import KeptCopyItem, kept_copy_item
 from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
 from consensus.model.copy_record import KeptCopy
 from consensus.model.namespace import Name, short
-from consensus.queries.copy_records import describe_reason, is_away
+from consensus.queries.copy_records import describe_reason, is_lost_or_removed
 from consensus.queries.restores import find_volume_key
 from consensus.rights.access import Access
 from consensus.store import lookups
@@ -96,7 +96,7 @@ class RecoveredFiles(Struct, frozen=True):
     message: str
 
 
-KEPT_COPY = Noun(
+KEPT_COPY = ResourceType(
     name="KeptCopy",
     plural="kept_copies",
     permission="volumes:read",
@@ -107,24 +107,24 @@ KEPT_COPY = Noun(
 )
 
 
-def _find(call: Call) -> KeptCopy:
+def _get_kept_copy(call: Call) -> KeptCopy:
     """Return the kept copy named in the request path. Raises NotFound."""
     return call.require_row(call.state.kept_copies, "copy_id", "kept copy")
 
 
-def _find_reachable(call: Call) -> KeptCopy:
-    copy = _find(call)
-    if is_away(call.state, copy.node_id):
+def _get_reachable_copy(call: Call) -> KeptCopy:
+    copy = _get_kept_copy(call)
+    if is_lost_or_removed(call.state, copy.node_id):
         raise Conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is offline")
     return copy
 
 
-def _select(call: Call, paths: Iterable[str]) -> tuple[KeptCopy, KeptSelection]:
+def _select_files(call: Call, paths: Iterable[str]) -> tuple[KeptCopy, KeptSelection]:
     """Return the kept copy named in the request path, and a selection of `paths` in it.
 
     Raises Conflict if the copy has no list of unreplicated changes.
     """
-    copy = _find_reachable(call)
+    copy = _get_reachable_copy(call)
     if copy.comparison is None or copy.comparison.problem:
         raise Conflict(
             f"kept copy {copy.id} has no list of unreplicated files ({describe_reason(copy)}):"
@@ -135,7 +135,7 @@ def _select(call: Call, paths: Iterable[str]) -> tuple[KeptCopy, KeptSelection]:
 
 async def list_kept_files(call: Call) -> Response:
     """List the changes in a kept copy that were not replicated before the failover."""
-    copy, selection = _select(call, filter(None, [call.query.text("under")]))
+    copy, selection = _select_files(call, filter(None, [call.query.text("under")]))
     found = await call.deps.nodes.call(copy.node_id, LIST_KEPT, selection)
     files = [
         KeptFile(
@@ -152,7 +152,7 @@ async def list_kept_files(call: Call) -> Response:
 
 async def fetch_kept_files(call: Call) -> Stream:
     """Download the missing and modified files of a kept copy as a gzipped tar archive."""
-    copy, selection = _select(call, filter(None, [call.query.text("under")]))
+    copy, selection = _select_files(call, filter(None, [call.query.text("under")]))
     pieces = call.deps.volumes.pack_kept(copy.node_id, selection)
     call.note()
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES["gzip"])
@@ -164,8 +164,8 @@ async def recover_kept_files(call: Call) -> Response:
     Files that exist only in the copy are copied back into its volume, which may be in use. No file is overwritten.
     """
     body = await call.decode_body(RecoverFilesBody) if await call.has_body() else RecoverFilesBody()
-    await confirm_writer(call, _find_reachable(call).volume)
-    copy, selection = _select(call, body.paths)
+    await confirm_writer(call, _get_reachable_copy(call).volume)
+    copy, selection = _select_files(call, body.paths)
     count = await call.deps.nodes.call(copy.node_id, RECOVER_KEPT, selection)
     message = f"Copied {count} file{'s' * (count != 1)} back into volume {short(copy.volume)}"
     call.note(f"recovered {count} files")
@@ -176,7 +176,7 @@ async def recover_kept_files(call: Call) -> Response:
 
 async def backup(call: Call) -> Stream:
     """Download a kept copy as a compressed tar archive."""
-    compression, copy = read_compression(call), _find_reachable(call)
+    compression, copy = read_compression(call), _get_reachable_copy(call)
     pieces = call.deps.volumes.backup(copy.node_id, copy.volume, compression, kept=copy.engine_name)
     call.note()
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
@@ -187,11 +187,11 @@ async def restore(call: Call) -> Response:
 
     The volume is restored on the copy's node. Its current data is retained as a new kept copy.
     """
-    copy = _find(call)
+    copy = _get_kept_copy(call)
     body = await call.decode_body(RestoreCopyBody) if await call.has_body() else RestoreCopyBody()
     name, before = body.volume or short(copy.volume), call.state.kept_copies
     volume = find_volume_key(call.state, copy.namespace, name)
-    async with taking_volume(call, volume, copy.node_id, f"the restore of kept copy {copy.id} to volume {name}"):
+    async with lock_volume(call, volume, copy.node_id, f"the restore of kept copy {copy.id} to volume {name}"):
         await call.propose(RestoreKeptCopy(copy.id, name))
     message = f"Volume {name} has the data of the copy, on node {copy.node_id}"
     for key in call.state.find(lookups.KEPT_COPIES_BY_VOLUME, (copy.namespace, name)):
@@ -202,7 +202,7 @@ async def restore(call: Call) -> Response:
 
 async def delete(call: Call) -> Response:
     """Delete a kept copy. If its node is offline, the data is removed when the node returns."""
-    copy = _find(call)
+    copy = _get_kept_copy(call)
     await call.propose(DeleteKeptCopy(copy.id))
     return Response(Message(name=copy.id, message="Kept copy deleted successfully"))
 
@@ -278,4 +278,4 @@ ROUTES = (
         subject=_COPY,
     ),
 )
-NOUNS = (KEPT_COPY,)
+RESOURCE_TYPES = (KEPT_COPY,)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.dispatch.call import Call
-from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
 from api.http.errors import translate_refusal
 from api.routes import delegation
 from consensus.commands import CreateLoginProvider, DeleteLoginProvider, UpdateLoginProvider
@@ -20,7 +20,7 @@ from consensus.rights.access import Access
 from consensus.store.tables import get_row_table
 
 LOGIN_PROVIDER = replace(
-    declare_plain_noun(
+    declare_crud_resource(
         LoginProvider,
         about="Manage OpenID Connect providers for single sign-on (SSO).",
         columns={"NAME": "name", "ISSUER": "issuer", "CLIENT": "client_id", "MAPPINGS": "mappings.count"},
@@ -29,7 +29,7 @@ LOGIN_PROVIDER = replace(
 )
 
 
-async def _check(call: Call, provider: LoginProvider) -> None:
+async def _check_can_configure(call: Call, provider: LoginProvider) -> None:
     """Check that the caller may configure a login provider, and that all nodes support it.
 
     Raises PermissionDenied, or Conflict during an upgrade.
@@ -41,12 +41,12 @@ async def _check(call: Call, provider: LoginProvider) -> None:
         raise translate_refusal(refuse_level(call.state.feature_level, level))
 
 
-ROUTES = make_plain_routes(
+ROUTES = make_crud_routes(
     LOGIN_PROVIDER,
     CreateLoginProvider,
     UpdateLoginProvider,
     DeleteLoginProvider,
     changes=Access.ADMIN,
-    check=_check,
+    check=_check_can_configure,
 )
-NOUNS = (LOGIN_PROVIDER,)
+RESOURCE_TYPES = (LOGIN_PROVIDER,)

@@ -17,7 +17,7 @@ from consensus.queries.claims import CLUSTER, list_claims
 from consensus.rights.access import Access
 from consensus.store.state import State
 
-_SHOWN = frozenset(Activity) - {Activity.RESTORE_UNDOABLE, Activity.BACKUP, Activity.DEPLOY_PENDING}
+_LISTED_ACTIVITIES = frozenset(Activity) - {Activity.RESTORE_UNDOABLE, Activity.BACKUP, Activity.DEPLOY_PENDING}
 
 
 class LongOperation(Struct, frozen=True, kw_only=True):
@@ -42,7 +42,7 @@ async def list_long_operations(call: Call) -> Response:
     """
     state = call.state
     stacks = sorted(filter(call.reach.holds, waits.list_busy_stacks(state)))
-    items = [each for stack in stacks for each in _list_of_stack(state, stack, call.now_s)]
+    items = [each for stack in stacks for each in _list_stack_operations(state, stack, call.now_s)]
     if call.reach.everywhere:
         items += _list_running(state, CLUSTER)
         waiters = (each for node_id in sorted(state.nodes) for each in waits.list_node_waiters(state, node_id))
@@ -50,7 +50,7 @@ async def list_long_operations(call: Call) -> Response:
     return await call.paginate(items, lambda each: each)
 
 
-def _list_of_stack(state: State, stack: str, now_s: float) -> Iterator[LongOperation]:
+def _list_stack_operations(state: State, stack: str, now_s: float) -> Iterator[LongOperation]:
     waiters = waits.list_waiters(state, stack, now_s)
     titles = {each.title for each in waiters}
     yield from (each for each in _list_running(state, stack) if each.title not in titles)
@@ -58,7 +58,7 @@ def _list_of_stack(state: State, stack: str, now_s: float) -> Iterator[LongOpera
 
 
 def _list_running(state: State, stack: str) -> Iterator[LongOperation]:
-    for claim in {each.title: each for each in list_claims(state, stack, _SHOWN)}.values():
+    for claim in {each.title: each for each in list_claims(state, stack, _LISTED_ACTIVITIES)}.values():
         yield LongOperation(namespace=stack or None, title=claim.title, status="running", message=claim.describe())
 
 

@@ -17,7 +17,7 @@ from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stages import Stage
 from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, replanning
 from api.deploy_engine.variable_access import select_secret_values
-from api.deploy_engine.wanted import Owner, Wanted
+from api.deploy_engine.wanted import DesiredObjects, Owner
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.renderings import load_rendering
@@ -78,7 +78,7 @@ async def apply_manifests(call: Call) -> Response:
     app is then rolled out according to its update strategy.
     """
     body = await call.decode_body(ManifestsBody)
-    namespace = body.namespace or _namespace(body.objects)
+    namespace = body.namespace or _infer_namespace(body.objects)
     if body.atomic and call.identity.run is None:
         raise InvalidRequest("atomic: expected false; manifests are a stack only if they are deployed from git")
     submission = Submission(atomic=body.atomic, stage=body.stage, timeout_s=body.timeout or 0.0, content=body.objects)
@@ -93,7 +93,7 @@ async def _apply_once(call: Call, namespace: str, body: ManifestsBody, submissio
     # pruned. It also adopts objects that were applied manually, before the move to git or as a hotfix.
     owner = None if call.identity.run is None else Owner(LABEL, namespace, adopts=True)
 
-    def translate(objects: Sequence[Any]) -> Wanted:
+    def translate(objects: Sequence[Any]) -> DesiredObjects:
         earlier = list_earlier_apps(state, namespace, flatten_lists(objects)) if owner is None else {}
         return translate_with_stored(
             call, namespace, lambda stored: translate_manifests(objects, namespace, stored, earlier)
@@ -156,7 +156,7 @@ class UnwantedManifestsAnswer(Struct, frozen=True, kw_only=True):
 async def delete_manifests(call: Call) -> Response:
     """Delete the apps, jobs, secrets and config files that Kubernetes manifests describe."""
     body = await call.decode_body(UnwantedManifestsBody)
-    namespace = body.namespace or _namespace(body.objects)
+    namespace = body.namespace or _infer_namespace(body.objects)
     return await replanning(call, namespace, lambda: _delete_once(call, namespace, body))
 
 
@@ -186,7 +186,7 @@ async def _delete_once(call: Call, namespace: str, body: UnwantedManifestsBody) 
     return Response(UnwantedManifestsAnswer(namespace=namespace, message=message, objects=done))
 
 
-def _namespace(objects: list[dict[str, Any]]) -> str:
+def _infer_namespace(objects: list[dict[str, Any]]) -> str:
     """Return the namespace in the objects' metadata, or the default. Raises InvalidRequest if they differ."""
     metadata = map(read_metadata, flatten_lists(objects))
     named = {each.namespace for each in metadata if each is not None and each.namespace}

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from api.dispatch.noun_routes import make_list_route
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.views.namespace import NamespaceItem, rows_by_namespace
 from consensus.rights.access import Access
 
-NAMESPACE = Noun(
+NAMESPACE = ResourceType(
     name="Namespace",
     plural="namespaces",
     permission="",
@@ -32,4 +32,4 @@ ROUTES = (
         "List the namespaces that you may see, with the numbers of their objects.",
     ),
 )
-NOUNS = (NAMESPACE,)
+RESOURCE_TYPES = (NAMESPACE,)

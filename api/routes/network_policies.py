@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
 from api.resources.listing import Listing
 from api.views.network_policy import NetworkPolicyItem, network_policy_item
 from consensus.commands import CreateNetworkPolicy, DeleteNetworkPolicy, UpdateNetworkPolicy
 from consensus.model.network_policy import NetworkPolicy
 
-NETWORK_POLICY = declare_plain_noun(
+NETWORK_POLICY = declare_crud_resource(
     NetworkPolicy,
     about="Manage network policies, which restrict container traffic.",
     columns={
@@ -22,5 +22,5 @@ NETWORK_POLICY = declare_plain_noun(
     listing=Listing("policies", NetworkPolicyItem),
     item=lambda context, policy: network_policy_item(context.state, policy),
 )
-ROUTES = make_plain_routes(NETWORK_POLICY, CreateNetworkPolicy, UpdateNetworkPolicy, DeleteNetworkPolicy)
-NOUNS = (NETWORK_POLICY,)
+ROUTES = make_crud_routes(NETWORK_POLICY, CreateNetworkPolicy, UpdateNetworkPolicy, DeleteNetworkPolicy)
+RESOURCE_TYPES = (NETWORK_POLICY,)

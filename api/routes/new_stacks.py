@@ -38,19 +38,19 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.setting import section_of
 from consensus.model.ssh import parse_host_keys
 from consensus.queries.domains import get_api_domain
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 from runtime.pipelines.checkout import Extras, Repository
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.tools import open_repository
 
-_DEPLOY = Need(Access.OPERATE, "apps:create")
+_DEPLOY = RequiredPermission(Access.OPERATE, "apps:create")
 _TIMEOUT_S = 90.0
 _BRANCH_TIMEOUT_S = 10.0
 _MAX_CHECKOUT_BYTES = 1024**3
 _MAX_BRANCHES = 200
-_TOO_LARGE = "`hivemind stack deploy --repository` deploys it without this preview"
-_READERS = trio.lowlevel.RunVar[trio.Semaphore]("repository readers")
-_MAX_READERS = 2
+_TOO_LARGE_HINT = "`hivemind stack deploy --repository` deploys it without this preview"
+_CHECKOUT_SEMAPHORE = trio.lowlevel.RunVar[trio.Semaphore]("repository readers")
+_MAX_CONCURRENT_CHECKOUTS = 2
 
 
 class StackNameAnswer(Struct, frozen=True, kw_only=True):
@@ -106,24 +106,24 @@ async def inspect_repository(call: Call) -> Response:
     """
     body = await call.decode_body(RepositoryInspectionBody)
     name = parse_stack_name(call.path["stack_name"])
-    for need in (_DEPLOY, SEE_ENV):
+    for need in (_DEPLOY, VIEW_ENV):
         call.identity.authorise_in(need, name)
     refuse_problems(body.problems())
     images, settings = section_of(call.state.settings, BuildSettings), load_settings(call, name)
     build, kind = body.build.apply_to(settings.build), body.format
     refuse_problems((f"build.{field}", text) for field, text in build.problems())
     if kind == "auto":
-        kind = await _find_method(call, name) if build.build_method is None else "dockerfile"
-    login = "" if body.repository_secret is None else _read_login(call, name, body.repository_secret)
+        kind = await _find_build_method(call, name) if build.build_method is None else "dockerfile"
+    login = "" if body.repository_secret is None else _read_credentials(call, name, body.repository_secret)
     host_keys = parse_host_keys(body.host_key) if body.host_key else []
     # Limit concurrent inspections, because each checkout takes disk space.
-    _READERS.set(readers := _READERS.get(trio.Semaphore(_MAX_READERS)))
+    _CHECKOUT_SEMAPHORE.set(readers := _CHECKOUT_SEMAPHORE.get(trio.Semaphore(_MAX_CONCURRENT_CHECKOUTS)))
     with trio.move_on_after(_TIMEOUT_S):
         async with readers:
             folder = Path(await trio.Path(tempfile.mkdtemp(prefix="hivemind-inspection-")).resolve())
             try:
                 repository = open_repository(
-                    body.repository_url, login, call.deps.urls, host_keys, _trust, "change `host_key`"
+                    body.repository_url, login, call.deps.urls, host_keys, _accept_host_key, "change `host_key`"
                 )
                 default, branches = await repository.list_branches(folder)
                 branch = body.branch or default
@@ -147,7 +147,7 @@ async def inspect_repository(call: Call) -> Response:
                     await trio.to_thread.run_sync(shutil.rmtree, folder, True)
         found |= {"branch": branch, "commit_hash": commit_hash, "commit_message": message}
         return Response(RepositoryInspection(**found, branches=branches[:_MAX_BRANCHES]))
-    raise InvalidRequest(f"repository_url: reading it took longer than {_TIMEOUT_S:g} s; {_TOO_LARGE}")
+    raise InvalidRequest(f"repository_url: reading it took longer than {_TIMEOUT_S:g} s; {_TOO_LARGE_HINT}")
 
 
 async def choose_branch(call: Call, stack: str, spec: PipelineSpec) -> str | None:
@@ -157,9 +157,9 @@ async def choose_branch(call: Call, stack: str, spec: PipelineSpec) -> str | Non
     """
     with trio.move_on_after(_BRANCH_TIMEOUT_S):
         try:
-            for need in (_DEPLOY, SEE_ENV):
+            for need in (_DEPLOY, VIEW_ENV):
                 call.identity.authorise_in(need, stack)
-            login = "" if spec.repository_secret is None else _read_login(call, stack, spec.repository_secret)
+            login = "" if spec.repository_secret is None else _read_credentials(call, stack, spec.repository_secret)
             host_keys = parse_host_keys(spec.build_config.host_key) if spec.build_config.host_key else []
             default, branches = await call.deps.list_branches(spec.repository_url, login, host_keys)
         except (CheckoutFailed, OSError, InvalidRequest, PermissionDenied, Unavailable):
@@ -169,7 +169,7 @@ async def choose_branch(call: Call, stack: str, spec: PipelineSpec) -> str | Non
     return None
 
 
-async def _find_method(call: Call, stack: str) -> StackFormat:
+async def _find_build_method(call: Call, stack: str) -> StackFormat:
     """Return the build method that the stack already uses, or `auto` if each deploy detects it.
 
     Raises Unavailable.
@@ -181,7 +181,7 @@ async def _find_method(call: Call, stack: str) -> StackFormat:
         raise Unavailable(str(error)) from None
 
 
-def _read_login(call: Call, stack: str, secret: str) -> str:
+def _read_credentials(call: Call, stack: str, secret: str) -> str:
     # The caller chooses the git server that receives the secret, so they need permission to read it.
     call.identity.authorise_in(get_read_need("secrets"), stack)
     if (row := find_secret(call.state, stack, secret)) is None:
@@ -194,11 +194,11 @@ def _read_login(call: Call, stack: str, secret: str) -> str:
         raise InvalidRequest(f"repository_secret: expected text in secret {secret!r}") from None
 
 
-async def _trust(_host_key: str) -> None:
+async def _accept_host_key(_host_key: str) -> None:
     """Accept an SSH host key without storing it. The stack's first deploy pins the key."""
 
 
-async def _ignore(_line: str) -> None:
+async def _discard_output(_line: str) -> None:
     """Discard a line of git's output. Only git's final error is reported."""
 
 
@@ -207,17 +207,19 @@ async def _check_out(repository: Repository, branch: str, folder: Path) -> tuple
 
     Raises CheckoutFailed, also if the checkout exceeds `_MAX_CHECKOUT_BYTES`.
     """
-    failure = CheckoutFailed(f"it is larger than {_MAX_CHECKOUT_BYTES >> 30} GiB; {_TOO_LARGE}")
+    failure = CheckoutFailed(f"it is larger than {_MAX_CHECKOUT_BYTES >> 30} GiB; {_TOO_LARGE_HINT}")
 
     async def watch_size(scope: trio.CancelScope) -> None:
-        while await trio.to_thread.run_sync(_measure, folder) <= _MAX_CHECKOUT_BYTES:  # noqa: ASYNC110
+        while await trio.to_thread.run_sync(_measure_disk_usage, folder) <= _MAX_CHECKOUT_BYTES:  # noqa: ASYNC110
             await trio.sleep(0.5)
         scope.cancel()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(watch_size, nursery.cancel_scope)
         try:
-            commit = await repository.check_out(branch, None, folder, _ignore, Extras(submodules=False, lfs=False))
+            commit = await repository.check_out(
+                branch, None, folder, _discard_output, Extras(submodules=False, lfs=False)
+            )
             return commit.hash, commit.message
         except (CheckoutFailed, OSError) as error:
             failure = CheckoutFailed(str(error))
@@ -226,7 +228,7 @@ async def _check_out(repository: Repository, branch: str, folder: Path) -> tuple
     raise failure
 
 
-def _measure(folder: Path) -> int:
+def _measure_disk_usage(folder: Path) -> int:
     total = 0
     for place, _, names in os.walk(folder):
         for name in names:

@@ -5,18 +5,18 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.dispatch.call import Call
-from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
 from api.http.errors import InvalidRequest, NotFound
 from api.interfaces.cloud_instance import CloudRefusal, InstanceType
 from api.resources.listing import Listing
 from api.views.node_pool import NodePoolItem, node_pool_item
 from consensus.commands import CreateNodePool, DeleteNodePool, UpdateNodePool
-from consensus.model.node_pool import HOURS_A_MONTH, NodePool
+from consensus.model.node_pool import HOURS_PER_MONTH, NodePool
 from consensus.rights.access import Access
 
-_SIMILAR = 10
+_MAX_SUGGESTED_TYPES = 10
 NODE_POOL = replace(
-    declare_plain_noun(
+    declare_crud_resource(
         NodePool,
         about="Manage node pools, whose cloud machines follow what containers need.",
         columns={
@@ -38,7 +38,7 @@ NODE_POOL = replace(
 )
 
 
-async def _possible(call: Call, pool: NodePool) -> None:
+async def _validate_pool(call: Call, pool: NodePool) -> None:
     """Check that the cloud provider can create the pool's machines within the pool's cost limit.
 
     Raises NotFound or InvalidRequest.
@@ -47,7 +47,7 @@ async def _possible(call: Call, pool: NodePool) -> None:
         known = ", ".join(sorted(call.state.cloud_providers)) or "none"
         raise NotFound(f"there is no cloud provider {pool.provider!r}; there are: {known}")
     old = call.state.node_pools.get(pool.name)
-    if old and _checked(old) == _checked(pool):
+    if old and _get_validated_fields(old) == _get_validated_fields(pool):
         # Skip the provider's check, so that the pool's size limits can be changed while the provider is unreachable.
         return
     try:
@@ -57,18 +57,18 @@ async def _possible(call: Call, pool: NodePool) -> None:
         chosen = offered.get(pool.instance_type)
         if chosen is None:
             family = pool.instance_type[:2]
-            similar = ", ".join(sorted(name for name in offered if name.startswith(family))[:_SIMILAR])
+            similar = ", ".join(sorted(name for name in offered if name.startswith(family))[:_MAX_SUGGESTED_TYPES])
             raise InvalidRequest(
                 f"instance_type: provider {pool.provider!r} has no type {pool.instance_type!r} in its region"
                 + (f"; similar ones are: {similar}" if similar else "")
             )
         _check_cost(pool, chosen, answer.price_problem)
-        await call.deps.cloud.rehearse(f"{pool.name}-1", pool.machine_spec)
+        await call.deps.cloud.perform_dry_run(f"{pool.name}-1", pool.machine_spec)
     except CloudRefusal as error:
         raise InvalidRequest(str(error)) from error
 
 
-def _checked(pool: NodePool) -> tuple[object, ...]:
+def _get_validated_fields(pool: NodePool) -> tuple[object, ...]:
     return pool.machine_spec, pool.monthly_cost_limit, pool.hourly_price
 
 
@@ -81,14 +81,14 @@ def _check_cost(pool: NodePool, chosen: InstanceType, problem: str) -> None:
             f"hourly_price: expected the price of {chosen.name!r}, because provider {pool.provider!r} does not tell it"
             + (f": {problem}" if problem else "")
         )
-    least = price * HOURS_A_MONTH * max(1, pool.min)
+    least = price * HOURS_PER_MONTH * max(1, pool.min)
     if least > limit:
         machines = "one machine costs" if pool.min <= 1 else f"{pool.min} machines (min) cost"
         needed = f"{least:.2f} {chosen.currency}".strip()
         raise InvalidRequest(f"monthly_cost_limit: expected at least {needed}, which {machines} a month, got {limit:g}")
 
 
-ROUTES = make_plain_routes(
-    NODE_POOL, CreateNodePool, UpdateNodePool, DeleteNodePool, changes=Access.ADMIN, check=_possible
+ROUTES = make_crud_routes(
+    NODE_POOL, CreateNodePool, UpdateNodePool, DeleteNodePool, changes=Access.ADMIN, check=_validate_pool
 )
-NOUNS = (NODE_POOL,)
+RESOURCE_TYPES = (NODE_POOL,)

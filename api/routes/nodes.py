@@ -12,11 +12,11 @@ from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.lock_out import lock_out
-from api.views.node import SEE_CONTAINERS, NodeDetail, NodeItem, node_detail, node_item
+from api.views.node import VIEW_CONTAINERS, NodeDetail, NodeItem, node_detail, node_item
 from consensus.commands import ChangeNodeLabels, LabelNode, RemoveNode, SetMaintenance
 from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.node import Node, Taint
@@ -24,11 +24,11 @@ from consensus.model.operation import Step
 from consensus.queries.leaving import describe_left_behind
 from consensus.queries.operations import describe_wait, list_node_conflicts
 from consensus.queries.stack_backups import REPLACE_REPOSITORY
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 
 Problems = Iterator[tuple[str, str]]
 TAINT_EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
-_ROTATE = Need(Access.ADMIN, "cluster:update")
+_ROTATE_KEYS_PERMISSION = RequiredPermission(Access.ADMIN, "cluster:update")
 
 
 class MaintenanceBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -73,19 +73,19 @@ class LabelChangesBody(Struct, frozen=True, forbid_unknown_fields=True):
     remove_taints: list[TaintName] = field(default_factory=list)
 
 
-def find(call: Call) -> Node:
+def get_path_node(call: Call) -> Node:
     """Return the node named in the request path. Raises NotFound."""
     return call.require_row(call.state.nodes, "node_id", "node")
 
 
-NODE = Noun(
+NODE = ResourceType(
     name="Node",
     plural="nodes",
     permission="nodes:read",
     table="nodes",
     item=lambda context, key: node_item(context.state, context.cluster, context.members, context.state.nodes[key]),
     detail=lambda context, key: node_detail(
-        context.state, context.cluster, context.state.nodes[key], reach=context.identity.reach(SEE_CONTAINERS)
+        context.state, context.cluster, context.state.nodes[key], reach=context.identity.reach(VIEW_CONTAINERS)
     ),
     listing=Listing("nodes", NodeItem),
     type=NodeDetail,
@@ -104,7 +104,7 @@ async def set_maintenance(call: Call) -> Response:
 
 async def set_labels(call: Call) -> Response:
     """Replace the labels of a node and, if given, its taints."""
-    node = find(call)
+    node = get_path_node(call)
     body = await call.decode_body(LabelsBody)
     taints = node.taints if body.taints is None else body.taints
     refuse_problems(_taint_problems("taints", taints))
@@ -122,7 +122,7 @@ def _taint_problems(path: str, taints: Iterable[Taint | TaintName], *, any_effec
 
 async def change_labels(call: Call) -> Response:
     """Change individual labels and taints of a node."""
-    node = find(call)
+    node = get_path_node(call)
     body = await call.decode_body(LabelChangesBody)
     refuse_problems(_taint_problems("add_taints", body.add_taints))
     refuse_problems(_taint_problems("remove_taints", body.remove_taints, any_effect=True))
@@ -158,7 +158,7 @@ async def lock_out_node(call: Call) -> Response:
     """
     node_id = call.path["node_id"]
     body = await call.decode_body(LockOutBody) if await call.has_body() else LockOutBody()
-    call.identity.authorise(_ROTATE)
+    call.identity.authorise(_ROTATE_KEYS_PERMISSION)
     if node_id == call.deps.cluster.node_id:
         raise Conflict(f"node {node_id} would learn the new keys: send this request to another node")
     if node_id in call.state.nodes or node_id not in call.state.removed_nodes:
@@ -183,13 +183,15 @@ async def leave(call: Call) -> Response:
 
     Its containers and replicated volumes move to other nodes, and then its daemon stops.
     """
-    node = find(call)
+    node = get_path_node(call)
     await call.deps.upkeep.request_leave(node.id)
     call.note()
     claims = list_node_conflicts(call.state, Step.LEAVE, node.id)
     warnings = describe_left_behind(call.state, node.id)
     warnings += [
-        f"the node is {describe_wait(each)}" for each in claims if call.identity.reach(SEE_CONTAINERS).holds(each.stack)
+        f"the node is {describe_wait(each)}"
+        for each in claims
+        if call.identity.reach(VIEW_CONTAINERS).holds(each.stack)
     ]
     return Response(Message(id=node.id, message="Node is draining and will leave the cluster", warnings=warnings))
 
@@ -260,4 +262,4 @@ ROUTES = (
         replicated=False,
     ),
 )
-NOUNS = (NODE,)
+RESOURCE_TYPES = (NODE,)

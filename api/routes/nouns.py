@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.routes import (
     addresses,
     alert_receivers,
@@ -175,4 +175,6 @@ MODULES = (
     audit,
 )
 """All resource types. A type registered here appears in the REST API, GraphQL, the clients and the CLI."""
-NOUNS: tuple[Noun, ...] = tuple(noun for module in MODULES for noun in getattr(module, "NOUNS", ()))
+RESOURCE_TYPES: tuple[ResourceType, ...] = tuple(
+    noun for module in MODULES for noun in getattr(module, "RESOURCE_TYPES", ())
+)

@@ -187,9 +187,9 @@ async def exports(call: Call) -> Response:
     state = call.state
     return Response(
         ObservabilityAnswer(
-            metrics=_metrics(state),
-            tracing=_tracing(state),
-            logging=_logging(state),
+            metrics=_get_metrics_export(state),
+            tracing=_get_tracing_export(state),
+            logging=_get_logging_export(state),
             nodes=nodes,
             problems=problems,
         )
@@ -199,19 +199,19 @@ async def exports(call: Call) -> Response:
 async def configure_metrics(call: Call) -> Response:
     """Serve the metrics of every node on a separate port, without authentication."""
     body = await call.decode_body(MetricsBody, answer=MetricsAnswer)
-    changes = _given(body)
+    changes = _get_set_fields(body)
     if "collectors" in changes:
         changes["collectors"] = ",".join(dict.fromkeys(changes["collectors"]))
-    if not body.port and not _metrics(call.state).port:
+    if not body.port and not _get_metrics_export(call.state).port:
         changes["port"] = 9090 if body.port is UNSET else 0
-    await call.propose(ChangeSettings(_keys("metrics", changes)))
-    now = _metrics(call.state)
+    await call.propose(ChangeSettings(_to_settings("metrics", changes)))
+    now = _get_metrics_export(call.state)
     return Response(MetricsAnswer(**structs.asdict(now), message="Metrics configured successfully"))
 
 
 async def end_metrics(call: Call) -> Response:
     """Close the metrics port, and delete its settings. `GET /metrics` remains available."""
-    return await _end(call, "metrics")
+    return await _disable_export(call, "metrics")
 
 
 async def configure_tracing(call: Call) -> Response:
@@ -220,53 +220,53 @@ async def configure_tracing(call: Call) -> Response:
     A trace includes the containers that the request starts.
     """
     body = await call.decode_body(TracingBody, answer=TracingAnswer)
-    if not (body.endpoint or _tracing(call.state).endpoint):
+    if not (body.endpoint or _get_tracing_export(call.state).endpoint):
         raise InvalidRequest("endpoint: expected a URL, such as http://jaeger:14268/api/traces")
     _check_secret(call, body.secret)
-    await call.propose(ChangeSettings(_keys("tracing", _given(body))))
-    now = _tracing(call.state)
+    await call.propose(ChangeSettings(_to_settings("tracing", _get_set_fields(body))))
+    now = _get_tracing_export(call.state)
     return Response(TracingAnswer(**structs.asdict(now), message="Tracing configured successfully"))
 
 
 async def test_tracing(call: Call) -> Response:
     """Send a test span to the tracing backend."""
-    if not _tracing(call.state).endpoint:
+    if not _get_tracing_export(call.state).endpoint:
         raise Conflict("no trace export is configured: POST /observability/tracing/configure")
-    return await _test(call, "tracing")
+    return await _test_export(call, "tracing")
 
 
 async def end_tracing(call: Call) -> Response:
     """Stop exporting traces, and delete the export's settings."""
-    return await _end(call, "tracing")
+    return await _disable_export(call, "tracing")
 
 
 async def configure_logging(call: Call) -> Response:
     """Export the logs of all containers and nodes."""
     body = await call.decode_body(LoggingBody, answer=LoggingAnswer)
-    if not (body.endpoint or _logging(call.state).endpoint):
+    if not (body.endpoint or _get_logging_export(call.state).endpoint):
         raise InvalidRequest("endpoint: expected a URL, such as http://elasticsearch:9200")
     _check_secret(call, body.secret)
-    settings, level = _keys("logging", _given(body)), call.state.feature_level
+    settings, level = _to_settings("logging", _get_set_fields(body)), call.state.feature_level
     if (needed := max((kinds()[key].level for key in settings), default=level)) > level:
         raise translate_refusal(refuse_level(level, needed))
     await call.propose(ChangeSettings(settings))
-    now = _logging(call.state)
+    now = _get_logging_export(call.state)
     return Response(LoggingAnswer(**structs.asdict(now), message="Logging configured successfully"))
 
 
 async def test_logging(call: Call) -> Response:
     """Send a test line to the logging backend."""
-    if not _logging(call.state).endpoint:
+    if not _get_logging_export(call.state).endpoint:
         raise Conflict("no log export is configured: POST /observability/logging/configure")
-    return await _test(call, "logging")
+    return await _test_export(call, "logging")
 
 
 async def end_logging(call: Call) -> Response:
     """Stop exporting logs, and delete the export's settings."""
-    return await _end(call, "logging")
+    return await _disable_export(call, "logging")
 
 
-async def _test(call: Call, name: ExportName) -> Response:
+async def _test_export(call: Call, name: ExportName) -> Response:
     problem = await call.deps.exports.test(name)
     return Response(ExportTest(not problem, problem or "The target accepted a test item"))
 
@@ -276,15 +276,15 @@ def _check_secret(call: Call, reference: str | UnsetType) -> None:
         raise InvalidRequest(f"secret: there is no secret {reference!r}")
 
 
-def _tracing(state: State) -> TracingExport:
+def _get_tracing_export(state: State) -> TracingExport:
     return TracingExport(**structs.asdict(section_of(state.settings, TracingSettings)))
 
 
-def _logging(state: State) -> LoggingExport:
+def _get_logging_export(state: State) -> LoggingExport:
     return LoggingExport(**structs.asdict(section_of(state.settings, LoggingSettings)))
 
 
-def _metrics(state: State) -> MetricsExport:
+def _get_metrics_export(state: State) -> MetricsExport:
     settings = section_of(state.settings, MetricsSettings)
     groups = settings.collectors.split(",")
     return MetricsExport(
@@ -294,12 +294,12 @@ def _metrics(state: State) -> MetricsExport:
     )
 
 
-def _given(body: Struct) -> dict[str, Any]:
+def _get_set_fields(body: Struct) -> dict[str, Any]:
     """Return the fields that the client set in `body`."""
     return {name: value for name, value in structs.asdict(body).items() if value is not UNSET}
 
 
-def _keys(section: str, changes: Mapping[str, Value]) -> dict[str, Value | None]:
+def _to_settings(section: str, changes: Mapping[str, Value]) -> dict[str, Value | None]:
     """Validate `changes`, and return them as cluster settings with keys in `section`.
 
     Raises InvalidRequest. Validating before the proposal keeps credentials that are embedded in a URL out of the Raft
@@ -315,7 +315,7 @@ def _keys(section: str, changes: Mapping[str, Value]) -> dict[str, Value | None]
     return settings
 
 
-async def _end(call: Call, section: str) -> Response:
+async def _disable_export(call: Call, section: str) -> Response:
     # Reset only the settings that all nodes support, because the state machine rejects the others.
     known = (key for key, kind in kinds().items() if kind.level <= call.state.feature_level)
     await call.propose(ChangeSettings({key: None for key in known if key.startswith(f"{section}.")}))
@@ -401,4 +401,4 @@ ROUTES = (
         answer=Message,
     ),
 )
-NOUNS = ()
+RESOURCE_TYPES = ()

@@ -13,7 +13,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.admission.host_access.programs import PERMISSION, listed
+from api.admission.host_access.programs import PERMISSION, format_paths
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate_refusal
 from api.http.responses import Response
@@ -23,7 +23,7 @@ from api.resources.subject import Subject
 from api.routes import delegation
 from api.views.fields import same_fields
 from api.views.owner import OwnedItem, describe_owned
-from consensus.apply.ownership import plan_leaving
+from consensus.apply.ownership import plan_user_deletion
 from consensus.commands import SetOwnership
 from consensus.log.features import OWNERS
 from consensus.model.namespace import short
@@ -32,19 +32,19 @@ from consensus.outcomes import refuse_level
 from consensus.queries import owners
 from consensus.queries.delegates import Delegate, find_delegate, list_delegates
 from consensus.rights import grants
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
-_READ_NEEDS: dict[DelegateKind, Need] = {
-    "pipeline": Need(Access.VIEW, "apps:read"),
-    "job": Need(Access.VIEW, "jobs:read"),
-    "backup-schedule": Need(Access.VIEW, "volumes:read"),
-    "image-updates": Need(Access.VIEW, "apps:read"),
-    "alert-receiver": Need(Access.VIEW, "alert-receivers:read"),
-    "export": Need(Access.VIEW, "cluster:read"),
+_READ_NEEDS: dict[DelegateKind, RequiredPermission] = {
+    "pipeline": RequiredPermission(Access.VIEW, "apps:read"),
+    "job": RequiredPermission(Access.VIEW, "jobs:read"),
+    "backup-schedule": RequiredPermission(Access.VIEW, "volumes:read"),
+    "image-updates": RequiredPermission(Access.VIEW, "apps:read"),
+    "alert-receiver": RequiredPermission(Access.VIEW, "alert-receivers:read"),
+    "export": RequiredPermission(Access.VIEW, "cluster:read"),
 }
-_WHAT_ACTS = {"job": "schedule", "image-updates": "image_updates", "export": "endpoint"}
+_AUTOMATED_FEATURE_BY_KIND = {"job": "schedule", "image-updates": "image_updates", "export": "endpoint"}
 
 
 class OwnerBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -103,31 +103,33 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
     if state.feature_level < OWNERS:
         raise translate_refusal(refuse_level(state.feature_level, OWNERS))
     if (delegate := find_delegate(state, kind, key)) is None:
-        raise Conflict(f"{short(key)!r} has no owner, because it has no {_WHAT_ACTS.get(kind, 'stack')}")
+        raise Conflict(
+            f"{short(key)!r} has no owner, because it has no {_AUTOMATED_FEATURE_BY_KIND.get(kind, 'stack')}"
+        )
     known = owners.find_ownership(state, delegate)
     is_stack = kind == "pipeline" and state.pipelines[key].spec.stack_config is not None
     client = Person(user_id=call.identity.user_id, key_id=(call.identity.key_id or "") if is_stack else "")
-    kept = _find_kept_owner(call, delegate, known, body)
+    kept = _find_unchanged_owner(call, delegate, known, body)
     row = Ownership(
         kind=kind,
         key=key,
         owner=kept or _choose_owner(call, body.owner, client),
-        node_power=_choose_power(call, delegate, known, body.node_power, client),
+        node_power=_choose_node_access(call, delegate, known, body.node_power, client),
         chosen_by=known.chosen_by if kept and known else {},
     )
     if fault := owners.find_fault(state, delegate, row, call.now_s):
-        advice = "; node_power grants it yours" if owners.is_powerful(delegate, row) and not body.node_power else ""
+        advice = "; node_power grants it yours" if owners.is_privileged(delegate, row) and not body.node_power else ""
         raise Conflict(f"{delegate.title} could not act, because {fault}{advice}")
-    rights = None if kept or row.owner is None or kind != "pipeline" else _find_author_rights(state, row.owner)
+    rights = None if kept or row.owner is None or kind != "pipeline" else _find_author_permissions(state, row.owner)
     await call.propose(SetOwnership(row, rights))
     item = describe_owned(call.state, delegate, call.now_s)
-    warnings = list(_list_influences(state, delegate)) if item.node_power else []
+    warnings = list(_list_node_access_warnings(state, delegate)) if item.node_power else []
     power = "with" if item.node_power else "without"
     message = f"{kind} {item.name} acts for {item.owner}, {power} node access"
     return Response(OwnerAnswer(**same_fields(OwnedItem, item), message=message, warnings=warnings))
 
 
-def _find_kept_owner(call: Call, delegate: Delegate, known: Ownership | None, body: OwnerBody) -> Person | None:
+def _find_unchanged_owner(call: Call, delegate: Delegate, known: Ownership | None, body: OwnerBody) -> Person | None:
     """Return the current owner if the request only changes node access and that owner is still valid."""
     if known is None or body.owner is not None or body.node_power is None:
         return None
@@ -141,11 +143,11 @@ def _choose_owner(call: Call, name: str | None, client: Person) -> Person:
     """
     if name in (None, client.user_id):
         return client
-    call.identity.authorise(Need(Access.ADMIN, "users:update"))
-    return Person(user_id=authorise_heir(call, name or "", field="owner"))
+    call.identity.authorise(RequiredPermission(Access.ADMIN, "users:update"))
+    return Person(user_id=authorise_new_owner(call, name or "", field="owner"))
 
 
-def authorise_heir(call: Call, name: str, *, field: str) -> str:
+def authorise_new_owner(call: Call, name: str, *, field: str) -> str:
     """Check that the caller may make the user `name` an owner of automations, and return that user's ID.
 
     Raises InvalidRequest or PermissionDenied.
@@ -153,11 +155,11 @@ def authorise_heir(call: Call, name: str, *, field: str) -> str:
     user = call.state.users.get(name)
     if user is None:
         raise InvalidRequest(f"{field}: expected the name of a user, got {name[:80]!r}")
-    delegation.require_rights(call, grants.of_user(call.state, user), what=f"user {user.username}")
+    delegation.require_permissions(call, grants.of_user(call.state, user), what=f"user {user.username}")
     return user.id
 
 
-def explain_leaving(call: Call, user_id: str, heir: str = "") -> list[str]:
+def describe_user_deletion(call: Call, user_id: str, heir: str = "") -> list[str]:
     """Describe how deleting a user affects each automation that runs on their behalf.
 
     Raises Conflict if `heir`, the new owner, lacks the permissions for one of the automations.
@@ -165,7 +167,7 @@ def explain_leaving(call: Call, user_id: str, heir: str = "") -> list[str]:
     if call.state.feature_level < OWNERS:
         return []
     lines = []
-    for delegate, row in plan_leaving(call.state, user_id, heir=heir, deleter=call.identity.user_id):
+    for delegate, row in plan_user_deletion(call.state, user_id, heir=heir, deleter=call.identity.user_id):
         fault = owners.find_fault(call.state, delegate, row, call.now_s)
         if fault and heir and (row.owner == Person(user_id=heir) or heir in row.chosen_by.values()):
             raise Conflict(f"parameter 'hand_to': {delegate.title} could not act for {heir}, because {fault}")
@@ -176,14 +178,14 @@ def explain_leaving(call: Call, user_id: str, heir: str = "") -> list[str]:
     return lines
 
 
-def _choose_power(
+def _choose_node_access(
     call: Call, delegate: Delegate, known: Ownership | None, wanted: bool | None, client: Person
 ) -> NodePower | None:
     """Return the node access that the automation will have after the request.
 
     Raises PermissionDenied or InvalidRequest.
     """
-    is_powerful = owners.is_powerful(delegate, known)
+    is_powerful = owners.is_privileged(delegate, known)
     if (wanted or is_powerful) and not call.author.may_change_nodes:
         raise PermissionDenied(f"node_power: node access needs permission {PERMISSION}")
     if delegate.kind != "pipeline" and wanted not in (None, is_powerful):
@@ -196,12 +198,12 @@ def _choose_power(
     return None
 
 
-def _find_author_rights(state: State, owner: Person) -> AuthorRights:
-    is_everywhere = all(grant.reach(SEE_ENV).everywhere for grant in owners.list_grants(state, owner))
+def _find_author_permissions(state: State, owner: Person) -> AuthorRights:
+    is_everywhere = all(grant.reach(VIEW_ENV).everywhere for grant in owners.list_grants(state, owner))
     return "cluster" if is_everywhere else "namespaces"
 
 
-def _list_influences(state: State, delegate: Delegate) -> Iterator[str]:
+def _list_node_access_warnings(state: State, delegate: Delegate) -> Iterator[str]:
     """Yield warnings about users without node access who can influence what a privileged automation runs."""
     if delegate.kind == "backup-schedule":
         return
@@ -213,7 +215,7 @@ def _list_influences(state: State, delegate: Delegate) -> Iterator[str]:
             yield f"it reads the secrets {', '.join(secrets)}, which only admins can change from now on"
     held = [key.partition("/")[2] for key in list_keys(state, "cluster_images", delegate.namespace or "")]
     if held:
-        yield f"others may have stored the images that it can take from the cluster: {listed(held)}"
+        yield f"others may have stored the images that it can take from the cluster: {format_paths(held)}"
     yield (
         f"whoever can push to the registries of its images, or write to the volumes of namespace {delegate.namespace},"
         f" can influence {short(delegate.key)}; its variables and the secrets and config files that it mounts need an"
@@ -257,7 +259,11 @@ async def set_tracing_owner(call: Call) -> Response:
 
 
 def _make_route(
-    path: str, handler: Callable[[Call], Awaitable[Response]], need: Need, kind: DelegateKind, variable: str = ""
+    path: str,
+    handler: Callable[[Call], Awaitable[Response]],
+    need: RequiredPermission,
+    kind: DelegateKind,
+    variable: str = "",
 ) -> Route[Call]:
     return Route(
         method="PUT",
@@ -272,23 +278,23 @@ def _make_route(
     )
 
 
-_CHANGE_CLUSTER = Need(Access.ADMIN, "cluster:update")
+_CHANGE_CLUSTER = RequiredPermission(Access.ADMIN, "cluster:update")
 ROUTES = (
     Route(method="GET", path="/owners", access=Access.SELF, handler=list_owned, listing=Listing("objects", OwnedItem)),
-    _make_route("/cicd/pipelines/{id}", set_pipeline_owner, SEE_ENV, "pipeline", "id"),
-    _make_route("/jobs/{name}", set_job_owner, Need(Access.OPERATE, "jobs:update"), "job", "name"),
+    _make_route("/cicd/pipelines/{id}", set_pipeline_owner, VIEW_ENV, "pipeline", "id"),
+    _make_route("/jobs/{name}", set_job_owner, RequiredPermission(Access.OPERATE, "jobs:update"), "job", "name"),
     _make_route(
         "/backup-schedules/{name}",
         set_backup_schedule_owner,
-        Need(Access.OPERATE, "volumes:update"),
+        RequiredPermission(Access.OPERATE, "volumes:update"),
         "backup-schedule",
         "name",
     ),
-    _make_route("/apps/{app_name}/image-updates", set_image_updates_owner, SEE_ENV, "image-updates", "app_name"),
+    _make_route("/apps/{app_name}/image-updates", set_image_updates_owner, VIEW_ENV, "image-updates", "app_name"),
     _make_route(
         "/alert-receivers/{receiver_name}",
         set_alert_receiver_owner,
-        Need(Access.ADMIN, "alert-receivers:update"),
+        RequiredPermission(Access.ADMIN, "alert-receivers:update"),
         "alert-receiver",
         "receiver_name",
     ),

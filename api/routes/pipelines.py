@@ -32,7 +32,7 @@ from api.http.responses import Message, Response
 from api.repeatable import RANDOM
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
-from api.resources.noun import Noun, ReadContext
+from api.resources.noun import ReadContext, ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation, previews
@@ -43,8 +43,8 @@ from api.views.pipeline import (
     pipeline_detail,
     pipeline_item,
 )
-from api.views.pipeline_run import PipelineRunItem, message_of, pipeline_run_item
-from consensus.apply.pipeline import hooked
+from api.views.pipeline_run import PipelineRunItem, describe_run_status, pipeline_run_item
+from consensus.apply.pipeline import find_by_webhook
 from consensus.apply.pipeline_run import obstacle, runs_of
 from consensus.commands import (
     CancelPipelineRun,
@@ -64,7 +64,7 @@ from consensus.model.pipeline_run import PipelineRun, is_commit_id
 from consensus.model.ssh import is_ssh
 from consensus.outcomes import AnyOutcome, Refusal, RunStarted, refuse_level
 from consensus.queries.owners import explain_stop
-from consensus.rights.access import NAMESPACED, SEE_ENV, Access, Need
+from consensus.rights.access import NAMESPACED, VIEW_ENV, Access, RequiredPermission
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.pipelines.logs import READ_LOG, LogRequest
 from runtime.pipelines.poller import POLL_ONCE, choose_poller
@@ -162,13 +162,15 @@ def _describe(context: ReadContext, key: str) -> PipelineDetail:
     """
     row = context.state.pipelines[key]
     detail = pipeline_detail(context.state, row, context.last_pipeline_runs.get(key))
-    if not detail.webhook_url or context.identity.reach(Need(Access.OPERATE, "apps:update")).holds(row.namespace):
+    if not detail.webhook_url or context.identity.reach(RequiredPermission(Access.OPERATE, "apps:update")).holds(
+        row.namespace
+    ):
         return detail
     parts = urlsplit(detail.webhook_url)
     return replace(detail, webhook_url=f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}/…")
 
 
-PIPELINE = Noun(
+PIPELINE = ResourceType(
     name="Pipeline",
     plural="pipelines",
     permission="apps:read",
@@ -180,9 +182,9 @@ PIPELINE = Noun(
     listing=Listing("pipelines", PipelineItem),
     type=PipelineDetail,
     as_json=frozenset({"steps", *(name for name in PipelineSpec.__struct_fields__ if name.endswith("_config"))}),
-    env_need=SEE_ENV,
+    env_need=VIEW_ENV,
 )
-PIPELINE_RUN = Noun(
+PIPELINE_RUN = ResourceType(
     name="PipelineRun",
     plural="pipeline_runs",
     permission="apps:read",
@@ -194,7 +196,7 @@ PIPELINE_RUN = Noun(
 )
 
 
-def _run(call: Call) -> PipelineRun:
+def _require_run(call: Call) -> PipelineRun:
     pipeline = call.require_row(call.state.pipelines, "id", "pipeline")
     run = call.state.pipeline_runs.get(call.path["run_id"])
     if run is None or run.pipeline != pipeline.name:
@@ -202,7 +204,7 @@ def _run(call: Call) -> PipelineRun:
     return run
 
 
-def _spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
+def _build_spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
     """Validate the request body and convert it to a pipeline spec. Raises InvalidRequest or PermissionDenied."""
     refuse_problems(body.problems())
     if is_ssh(body.repository_url) and call.state.feature_level < DEPLOY_KEYS:
@@ -213,7 +215,7 @@ def _spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
     return PipelineSpec(**same_fields(PipelineSpec, body))
 
 
-def _rights(call: Call) -> AuthorRights:
+def _author_permissions(call: Call) -> AuthorRights:
     if call.author.may_change_nodes or call.state.feature_level < CONFINED_WORKLOADS:
         return "nodes"
     return "cluster" if call.reach.everywhere else "namespaces"
@@ -232,13 +234,17 @@ def _owner(call: Call, spec: PipelineSpec) -> Person | None:
 async def create(call: Call) -> Response:
     """Create a pipeline, which builds, tests and deploys an app from a git repository."""
     body = await call.place_new_row(await call.decode_body(PipelineBody))
-    spec = _spec(call, body, body.namespace)
+    spec = _build_spec(call, body, body.namespace)
     if spec.stack_config is not None and short(body.name) != body.namespace:
         raise InvalidRequest(f"namespace: expected {short(body.name)!r}: with stack_config, it is the stack's name")
     if spec.stack_config is not None:
         spec = replace(spec, stack_config=keep_variables(call, body.namespace, spec.stack_config))
     row = Pipeline(
-        name=body.name, namespace=body.namespace, spec=spec, author_rights=_rights(call), owner=_owner(call, spec)
+        name=body.name,
+        namespace=body.namespace,
+        spec=spec,
+        author_rights=_author_permissions(call),
+        owner=_owner(call, spec),
     )
     await _save(call, row.namespace, CreatePipeline(row), spec)
     warnings = [reason] if (reason := obstacle(call.state, body.namespace)) else []
@@ -259,17 +265,17 @@ async def update(call: Call) -> Response:
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
     if call.writes_record and has_one_store(call):
-        await call.propose(_plan_view(call, known, body))
+        await call.propose(_plan_variables_update(call, known, body))
     else:
-        spec = _spec(call, body, known.namespace)
+        spec = _build_spec(call, body, known.namespace)
         _authorise_edit(call, known)
-        command = UpdatePipeline(known.name, spec, author_rights=_rights(call), owner=_owner(call, spec))
+        command = UpdatePipeline(known.name, spec, author_rights=_author_permissions(call), owner=_owner(call, spec))
         await _save(call, known.namespace, command, spec)
     warnings = [stop] if (stop := explain_stop(call.state, "pipeline", known.name, call.now_s)) else []
     return Response(Message(id=short(known.name), message="Pipeline updated successfully", warnings=warnings))
 
 
-def _plan_view(call: Call, known: Pipeline, body: PipelineBody) -> UpdatePipeline:
+def _plan_variables_update(call: Call, known: Pipeline, body: PipelineBody) -> UpdatePipeline:
     """Return the command that copies a stack's variables into its pipeline, for display only.
 
     The same batch stores these variables in the stack's settings.
@@ -280,7 +286,7 @@ def _plan_view(call: Call, known: Pipeline, body: PipelineBody) -> UpdatePipelin
     config = replace(known.spec.stack_config, **asdict(get_git_variables(body.stack_config)))
     spec = replace(known.spec, stack_config=config)
     refuse_problems(spec.problems())
-    return UpdatePipeline(known.name, spec, author_rights=_rights(call), only_variables=True)
+    return UpdatePipeline(known.name, spec, author_rights=_author_permissions(call), only_variables=True)
 
 
 def _authorise_edit(call: Call, pipeline: Pipeline) -> None:
@@ -317,16 +323,16 @@ async def trigger(call: Call) -> Response:
     name, tag = call.path["id"], (await call.decode_body(TriggerBody)).tag if await call.has_body() else ""
     if tag and not is_ref(tag):
         raise InvalidRequest(f"tag: expected the name of a tag, got {tag[:200]!r}")
-    return _started(name, await call.propose(TriggerPipeline(name, tag)))
+    return _make_trigger_response(name, await call.propose(TriggerPipeline(name, tag)))
 
 
 async def rerun(call: Call) -> Response:
     """Start a run with the commit of an earlier one, and the current settings of the pipeline."""
-    run = _run(call)
-    return _started(run.pipeline, await call.propose(RerunPipeline(run.id)))
+    run = _require_run(call)
+    return _make_trigger_response(run.pipeline, await call.propose(RerunPipeline(run.id)))
 
 
-def _started(pipeline: str, outcome: AnyOutcome) -> Response:
+def _make_trigger_response(pipeline: str, outcome: AnyOutcome) -> Response:
     if not isinstance(outcome, RunStarted):
         raise InternalError(f"unexpected outcome of a trigger: {type(outcome).__name__}")
     return Response(TriggerAnswer(short(pipeline), outcome.run_id, "Pipeline triggered successfully"))
@@ -341,21 +347,21 @@ async def list_pipeline_runs(call: Call) -> Response:
 
 async def get_pipeline_run(call: Call) -> Response:
     """Get a run of a pipeline."""
-    return Response(pipeline_run_item(call.state, _run(call)))
+    return Response(pipeline_run_item(call.state, _require_run(call)))
 
 
 async def cancel_pipeline_run(call: Call) -> Response:
     """Cancel a run. A deployment that has already started continues."""
-    run = _run(call)
+    run = _require_run(call)
     await call.propose(CancelPipelineRun(run.id))
     return Response(Message(id=run.id, message="Run canceled successfully"))
 
 
 async def get_pipeline_run_log(call: Call) -> Response:
     """Get a chunk of a pipeline run's log. Only the first 16 MiB are stored, on the node that executes the run."""
-    run = _run(call)
+    run = _require_run(call)
     offset = call.query.integer("offset", least=0) or 0
-    ended, message = run.status.ended, message_of(call.state, run)
+    ended, message = run.status.ended, describe_run_status(call.state, run)
     if not run.node_id:
         return Response(PipelineLogAnswer([], 0, ended, message, run.attempt))
     try:
@@ -368,30 +374,30 @@ async def get_pipeline_run_log(call: Call) -> Response:
     return Response(PipelineLogAnswer(part.lines, part.next_offset, ended, message, run.attempt))
 
 
-def _secret(call: Call, hook: str) -> str:
+def _derive_webhook_secret(call: Call, hook: str) -> str:
     """Derive the secret of a webhook from a cluster-wide key, so that every node computes the same value."""
     return hmac.new(call.deps.fingerprint_key(), f"pipeline webhook {hook}".encode(), hashlib.sha256).hexdigest()
 
 
 async def renew_webhook(call: Call) -> Response:
     """Create a push webhook for a pipeline, with a new URL and secret. The previous webhook stops working."""
-    delegation.require_lasting(call, "a webhook")
+    delegation.require_non_expiring(call, "a webhook")
     hook = RANDOM.randbytes(16).hex()
     await call.propose(SetPipelineHook(name=call.path["id"], hook=hook))
     message = "Webhook created successfully"
-    secret = _secret(call, hook)
+    secret = _derive_webhook_secret(call, hook)
     answer = WebhookAnswer(f"/api/cicd/webhooks/{hook}", secret, push_hooks.make_signing_token(secret), message)
     return Response(answer, status=201)
 
 
 async def receive_push(call: Call) -> Response:
     """Receive a webhook from a git server, for a new commit on the pipeline's branch or for a pull request."""
-    pipeline = hooked(call.state, call.path["hook_id"])
+    pipeline = find_by_webhook(call.state, call.path["hook_id"])
     # Reject an unknown webhook with the same error as a bad signature, so that callers cannot discover which webhooks
     # exist. Its body, which may be large, is not read.
     body = b"" if pipeline is None else await call.read_raw_body()
-    if pipeline is None or not push_hooks.is_genuine(
-        call.headers, body, _secret(call, pipeline.hook), call.deps.now_s()
+    if pipeline is None or not push_hooks.is_authentic(
+        call.headers, body, _derive_webhook_secret(call, pipeline.hook), call.deps.now_s()
     ):
         raise AuthenticationFailed("the signature of this webhook is missing or wrong")
     if pipeline.spec.stack_config is not None:
@@ -400,7 +406,9 @@ async def receive_push(call: Call) -> Response:
         except ValueError as error:
             raise InvalidRequest(f"expected the event of a push or a pull request: {error}") from None
         if request is not None:
-            return Response(PushAnswer(*await previews.receive_request(call, pipeline.namespace, request)), status=202)
+            return Response(
+                PushAnswer(*await previews.handle_pull_request_event(call, pipeline.namespace, request)), status=202
+            )
     try:
         # In a thread, because the list of changed files may be long.
         push = await trio.to_thread.run_sync(push_hooks.parse_push, call.headers, body)
@@ -502,7 +510,7 @@ ROUTES = (
         path="/cicd/webhooks/{hook_id}",
         access=Access.PUBLIC,
         handler=receive_push,
-        body_limit_bytes=push_hooks.MOST_BYTES,
+        body_limit_bytes=push_hooks.MAX_PAYLOAD_BYTES,
         answer=PushAnswer,
         status=202,
         batchable=False,
@@ -555,4 +563,4 @@ ROUTES = (
         owner=_PIPELINE,
     ),
 )
-NOUNS = (PIPELINE, PIPELINE_RUN)
+RESOURCE_TYPES = (PIPELINE, PIPELINE_RUN)

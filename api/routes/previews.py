@@ -14,10 +14,10 @@ from consensus.model.preview import Preview, PullRequest, name_preview
 from consensus.outcomes import Refusal, RunStarted
 from consensus.queries import previews
 from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 
 
-async def receive_request(call: Call, stack: str, request: PullRequest) -> tuple[str | None, str]:
+async def handle_pull_request_event(call: Call, stack: str, request: PullRequest) -> tuple[str | None, str]:
     """Record a pull request event. Return the ID of the run it started, if any, and a message for the git server."""
     name = name_preview(stack, request.number)
     # This node's state may be stale, so propose even an event that looks irrelevant, and let the state machine decide.
@@ -55,7 +55,7 @@ async def end_preview(call: Call) -> Response:
     """End a preview environment, and delete its objects and data. The pull request's next commit recreates it."""
     stack, number = call.path["stack_name"], call.path["number"]
     row = next((row for row in _list_visible(call) if str(row.request.number) == number), None)
-    call.identity.authorise_in(Need(Access.OPERATE, "apps:delete"), stack)
+    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:delete"), stack)
     if row is None:
         raise NotFound(f"stack {stack!r} has no preview of request {number!r}")
     await call.propose(EndPreview(row.id))
@@ -69,4 +69,4 @@ ROUTES = (
     ),
     Route(method="DELETE", path=_PATH + "/{number}", access=Access.SELF, handler=end_preview, answer=Message),
 )
-NOUNS = ()
+RESOURCE_TYPES = ()

@@ -8,7 +8,7 @@ from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from consensus.commands import CreatePriorityClass, DeletePriorityClass
@@ -34,17 +34,17 @@ def class_item(known: PriorityClass) -> PriorityClassItem:
     return PriorityClassItem(known.name, known.value, known.description, known.name in BUILT_IN)
 
 
-def by_value(state: State) -> list[PriorityClass]:
+def list_classes_by_value(state: State) -> list[PriorityClass]:
     """Return all priority classes, highest value first."""
     return sorted(state.map_priority_classes().values(), key=lambda known: (-known.value, known.name))
 
 
-PRIORITY_CLASS = Noun(
+PRIORITY_CLASS = ResourceType(
     name="PriorityClass",
     plural="priority_classes",
     permission="cluster:read",
     has=lambda state, key: key in state.map_priority_classes(),
-    order=lambda state: [known.name for known in by_value(state)],
+    order=lambda state: [known.name for known in list_classes_by_value(state)],
     item=lambda context, key: class_item(BUILT_IN.get(key) or context.state.priority_classes[key]),
     listing=Listing("priority_classes", PriorityClassItem),
 )
@@ -91,4 +91,4 @@ ROUTES = (
         subject=Subject("priority_classes", "name"),
     ),
 )
-NOUNS = (PRIORITY_CLASS,)
+RESOURCE_TYPES = (PRIORITY_CLASS,)

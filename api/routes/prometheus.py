@@ -58,4 +58,4 @@ ROUTES = (
         subject=Subject("tasks", "container_id"),
     ),
 )
-NOUNS = ()
+RESOURCE_TYPES = ()

@@ -8,7 +8,7 @@ from api.http.errors import Conflict, NotFound, translate_refusal
 from api.http.responses import Response
 from api.interfaces.reboots import CHECK_REBOOT
 from api.resources.route import Route
-from api.views.node import SEE_CONTAINERS
+from api.views.node import VIEW_CONTAINERS
 from api.views.reboot import RebootBody, RebootPlan, RebootState, make_reboot_state
 from consensus.commands import BeginReboot, CancelReboot
 from consensus.log.features import get_first_level
@@ -47,7 +47,7 @@ async def reboot_nodes(call: Call) -> Response:
     problems, gaps = found.problems, found.gaps
     if await find_running_upgrade(call.state, call.deps.nodes) is not None:
         problems = ["an upgrade of the cluster is in progress", *problems]
-    if not call.identity.reach(SEE_CONTAINERS).everywhere:
+    if not call.identity.reach(VIEW_CONTAINERS).everywhere:
         gaps = ["something would stop; the details need the permission containers:read"] if gaps else []
     if not body.dry_run:
         if reasons := [*problems, *([] if body.accept_gap else gaps)]:
@@ -59,7 +59,7 @@ async def reboot_nodes(call: Call) -> Response:
 
 async def get_reboot_status(call: Call) -> Response:
     """Get the progress of the current or the last reboot."""
-    return Response(make_reboot_state(call.state, call.identity.reach(SEE_CONTAINERS)))
+    return Response(make_reboot_state(call.state, call.identity.reach(VIEW_CONTAINERS)))
 
 
 async def cancel_reboot(call: Call) -> Response:

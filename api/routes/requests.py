@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from api.dispatch.dispatcher import Dispatcher
-from api.dispatch.request_socket import Conversation
+from api.dispatch.request_socket import RequestSocketSession
 from api.dispatch.sockets import TOKEN, SocketCall, SocketRoute
 from consensus.rights.access import Access
 
@@ -16,7 +16,7 @@ async def _serve_requests(others: Sequence[SocketRoute], call: SocketCall) -> No
     token = call.query.text(TOKEN.name)
     authorization = call.headers.get("authorization", "") if token is None else f"Bearer {token}"
     await call.socket.accept()
-    conversation = Conversation(
+    conversation = RequestSocketSession(
         call.socket,
         Dispatcher(call.services),
         others,
@@ -27,7 +27,7 @@ async def _serve_requests(others: Sequence[SocketRoute], call: SocketCall) -> No
     await conversation.run()
 
 
-def make_socket(others: Sequence[SocketRoute]) -> SocketRoute:
+def make_socket_route(others: Sequence[SocketRoute]) -> SocketRoute:
     """Return the route of the REST-over-WebSocket endpoint.
 
     Its greeting message lists those of the `others` WebSocket routes that the client may open.

@@ -126,11 +126,11 @@ async def restore_stack(call: Call) -> Response:
     submission.authorise_restore(call, stack)
     if body.host_paths:
         host_paths.authorise_host_paths(call, "host_paths")
-    access = None if body.repository is None else await _unlock(call, body.repository)
+    access = None if body.repository is None else await _unlock_repository(call, body.repository)
     needed = [split_choice(each)[1] for each in body.host_paths if body.only_host_paths]
     found = await submission.read_point(call, stack, body.point, access, salvages=body.salvage, host_paths=needed)
     paths = host_paths.plan_paths(call.state, found.point, found.contents, body.host_paths)
-    warnings = tuple(host_paths.warn_of_paths(call.state, found.point, paths))
+    warnings = tuple(host_paths.warn_about_paths(call.state, found.point, paths))
     if body.only_host_paths:
         if body.images or body.pull:
             raise InvalidRequest("images, pull: expected neither with only_host_paths, which changes no service")
@@ -226,19 +226,19 @@ def check_point(point: str | None) -> None:
         raise InvalidRequest(f"point: {error}") from None
 
 
-def read_stack(call: Call) -> str:
+def read_stack_name(call: Call) -> str:
     if not re.fullmatch(NAME_PATTERN, stack := call.path["stack_name"]):
         raise InvalidRequest(f"stack_name: expected lowercase letters, digits, '.', '_' and '-', got {stack[:80]!r}")
     return stack
 
 
 def _read_visible_stack(call: Call) -> str:
-    if not call.identity.reach(get_read_need("apps")).holds(stack := read_stack(call)):
+    if not call.identity.reach(get_read_need("apps")).holds(stack := read_stack_name(call)):
         raise NotFound(f"there is no stack {stack!r}")
     return stack
 
 
-async def _unlock(call: Call, given: RestoreRepository) -> RepositoryAccess:
+async def _unlock_repository(call: Call, given: RestoreRepository) -> RepositoryAccess:
     """Unlock a user-supplied backup repository, and return its location with its encrypted key.
 
     This requires permission to change nodes, because nodes read the location with their own access to files, networks

@@ -11,7 +11,7 @@ from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
@@ -87,7 +87,7 @@ def _problems(permissions: list[Permission]) -> list[tuple[str, str]]:
     return problems
 
 
-ROLE = Noun(
+ROLE = ResourceType(
     name="Role",
     plural="roles",
     permission="roles:read",
@@ -99,7 +99,7 @@ ROLE = Noun(
 )
 
 
-def _note(call: Call, role: OwnRole) -> str:
+def _process_engine_warning(call: Call, role: OwnRole) -> str:
     """Return a warning to append to the response message, or an empty string.
 
     The warning explains how the process engine affects a role whose write access is limited to specific namespaces.
@@ -114,9 +114,11 @@ async def create_role(call: Call) -> Response:
     body = await call.decode_body(RoleBody)
     refuse_problems(_problems(body.permissions))
     role = OwnRole(name=body.name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
-    delegation.require_rights(call, grants.of_permissions(call.state, body.permissions), what=f"role {body.name}")
+    delegation.require_permissions(call, grants.of_permissions(call.state, body.permissions), what=f"role {body.name}")
     await call.propose(CreateRole(role=role))
-    return Response(Message(name=body.name, message=f"Role created successfully{_note(call, role)}"), status=201)
+    return Response(
+        Message(name=body.name, message=f"Role created successfully{_process_engine_warning(call, role)}"), status=201
+    )
 
 
 async def update_role(call: Call) -> Response:
@@ -125,10 +127,10 @@ async def update_role(call: Call) -> Response:
     refuse_problems(_problems(body.permissions))
     role = OwnRole(name=name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
     if name in call.state.roles:
-        delegation.require_rights(call, grants.of_roles(call.state, [name]), what=f"role {name}")
+        delegation.require_permissions(call, grants.of_roles(call.state, [name]), what=f"role {name}")
     delegation.authorise_grant(call, grants.of_permissions(call.state, body.permissions), what=f"role {name}")
     await call.propose(UpdateRole(role=role))
-    return Response(Message(name=name, message=f"Role updated successfully{_note(call, role)}"))
+    return Response(Message(name=name, message=f"Role updated successfully{_process_engine_warning(call, role)}"))
 
 
 async def delete_role(call: Call) -> Response:
@@ -172,4 +174,4 @@ ROUTES = (
         subject=_ROLE,
     ),
 )
-NOUNS = (ROLE,)
+RESOURCE_TYPES = (ROLE,)

@@ -68,7 +68,7 @@ async def create_route_login(call: Call) -> Response:
     # Log only the host and the route's path, because the rest of the URL may contain the app's secrets.
     target = f"{ticket.host}{route.path}"
     note = partial(
-        call.services.journal.note_request, identity, address=call.address, action=call.route.name, target=target
+        call.services.journal.record_request, identity, address=call.address, action=call.route.name, target=target
     )
     if not any(user.id in state.groups[name].members for name in route.login_groups if name in state.groups):
         refusal = PermissionDenied(f"{user.username} is in no group that has access to {target}")

@@ -33,11 +33,11 @@ async def check_login_code(call: Call, user: User, code: str | None) -> str:
     """
     factor = find_second_factor(call.state, user.id)
     if factor is None:
-        return tokens.PASSWORD
+        return tokens.PASSWORD_LOGIN
     if not code:
         raise CodeRequired("code: expected the code of your authenticator app, or a recovery code")
     try:
-        proof = await prove(call, factor, code)
+        proof = await verify_code(call, factor, code)
         await _propose(call, user.id, UseCode(user.id, proof))
     except PermissionDenied as error:
         refusal = AuthenticationFailed(error.message)
@@ -48,7 +48,7 @@ async def check_login_code(call: Call, user: User, code: str | None) -> str:
     return "recovery-code" if proof.recovery_hash else "totp"
 
 
-async def prove(call: Call, factor: SecondFactor, code: str) -> Proof:
+async def verify_code(call: Call, factor: SecondFactor, code: str) -> Proof:
     """Verify a TOTP or recovery code, and return a `Proof` that the caller must consume in a Raft command.
 
     A wrong code counts towards the lockout. Raises PermissionDenied for a wrong code, LockedOut after too many, and

@@ -17,7 +17,7 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
 from api.routes.auth import repeatable_seed
-from api.routes.second_factor_checks import Code, prove, raise_refusal
+from api.routes.second_factor_checks import Code, raise_refusal, verify_code
 from api.routes.users import check_own_password
 from consensus.commands import BeginSecondFactor, ConfirmSecondFactor, RemoveSecondFactor, ReplaceRecoveryCodes
 from consensus.log.features import get_first_level
@@ -98,7 +98,7 @@ async def confirm_totp(call: Call) -> Response:
     factor = call.state.second_factors.get(identity.user_id)
     if factor is None or (factor.is_confirmed and not call.is_repeated):
         raise Conflict("no two-factor setup is pending; POST /api/auth/totp starts one")
-    proof, codes = await _prove(call, factor, body.code), _make_recovery_codes(call, factor.id)
+    proof, codes = await _verify_code_and_audit(call, factor, body.code), _make_recovery_codes(call, factor.id)
     hashes = tuple(map(totp.hash_recovery_code, codes))
     command = ConfirmSecondFactor(identity.user_id, proof, hashes, identity.token_id or "")
     raise_refusal(call, identity.user_id, await call.submit(command))
@@ -107,7 +107,7 @@ async def confirm_totp(call: Call) -> Response:
 
 async def replace_recovery_codes(call: Call) -> Response:
     """Replace all your recovery codes with new ones."""
-    proof, user_id = await _prove_both_factors(call), call.identity.user_id
+    proof, user_id = await _verify_both_factors(call), call.identity.user_id
     codes = _make_recovery_codes(call, proof.factor_id)
     command = ReplaceRecoveryCodes(user_id, proof, tuple(map(totp.hash_recovery_code, codes)))
     raise_refusal(call, user_id, await call.submit(command))
@@ -116,7 +116,7 @@ async def replace_recovery_codes(call: Call) -> Response:
 
 async def disable_totp(call: Call) -> Response:
     """Disable two-factor authentication. All your sessions end."""
-    proof, user_id = await _prove_both_factors(call), call.identity.user_id
+    proof, user_id = await _verify_both_factors(call), call.identity.user_id
     raise_refusal(call, user_id, await call.submit(RemoveSecondFactor(user_id, proof)))
     return Response(Message(id=user_id, message="Two-factor authentication is off; log in again"))
 
@@ -126,27 +126,27 @@ async def reset_totp(call: Call) -> Response:
     user = call.require_row(call.state.users, "user_id", "user")
     if user.id == call.identity.user_id:
         raise Conflict("turning off your own 2FA needs your password and a code: `hivemind totp disable`")
-    delegation.require_rights(call, grants.of_user(call.state, user), what=f"user {user.username}")
-    delegation.require_lasting(call, "a login without two-factor authentication")
+    delegation.require_permissions(call, grants.of_user(call.state, user), what=f"user {user.username}")
+    delegation.require_non_expiring(call, "a login without two-factor authentication")
     await call.propose(RemoveSecondFactor(user.id))
     return Response(Message(id=user.id, message="Two-factor authentication reset; the user is logged out"))
 
 
-async def _prove_both_factors(call: Call) -> Proof:
+async def _verify_both_factors(call: Call) -> Proof:
     body = await call.decode_body(TotpProofBody)
     factor = find_second_factor(call.state, call.identity.user_id)
     if factor is None:
         raise Conflict("you have not set up two-factor authentication")
     await check_own_password(call, body.password, field="password")
-    return await _prove(call, factor, body.code)
+    return await _verify_code_and_audit(call, factor, body.code)
 
 
-async def _prove(call: Call, factor: SecondFactor, code: str) -> Proof:
-    """Call `prove`, and record a wrong code in the audit log."""
+async def _verify_code_and_audit(call: Call, factor: SecondFactor, code: str) -> Proof:
+    """Call `verify_code`, and record a wrong code in the audit log."""
     try:
-        return await prove(call, factor, code)
+        return await verify_code(call, factor, code)
     except PermissionDenied as error:
-        call.services.journal.note_request(
+        call.services.journal.record_request(
             call.identity,
             address=call.address,
             action=call.route.name,

@@ -22,12 +22,12 @@ from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.repeatable import RANDOM
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.specs import data_body
 from api.specs.secret_values import has_value
-from api.specs.stored_inputs import find_rights_to_record
+from api.specs.stored_inputs import find_permissions_to_record
 from api.views.versions import SecretDetail, SecretItem, VersionItem, secret_detail, secret_item, version_items
 from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.model.namespace import DEFAULT, Name, Reference, short
@@ -106,7 +106,7 @@ class NewestVersionAnswer(Struct, frozen=True, kw_only=True):
     message: str
 
 
-SECRET = Noun(
+SECRET = ResourceType(
     name="Secret",
     plural="secrets",
     permission="secrets:read",
@@ -121,7 +121,7 @@ SECRET = Noun(
 async def create(call: Call) -> Response:
     """Create a secret. Its value is encrypted before it is stored."""
     body = await call.place_new_row(await call.decode_body(SecretBody))
-    await _store(call, body)
+    await _create_secret(call, body)
     return Response(Message(id=body.name, name=body.name, message="Secret created successfully"), status=201)
 
 
@@ -129,14 +129,14 @@ async def create_deploy_key(call: Call) -> Response:
     """Create a secret with a new private SSH key, for the `repository_secret` of pipelines and stacks."""
     body = await call.place_new_row(await call.decode_body(DeployKeyBody))
     private, public = generate_key_pair(RANDOM.randbytes(32))
-    await _store(
+    await _create_secret(
         call, SecretBody(name=body.name, namespace=body.namespace, value=private.decode(), description="SSH deploy key")
     )
     message = "Add the public key to the deploy keys of the repository"
     return Response(DeployKeyAnswer(name=body.name, public_key=public, message=message), status=201)
 
 
-async def _store(call: Call, body: SecretBody) -> None:
+async def _create_secret(call: Call, body: SecretBody) -> None:
     value = await data_body.read("value", body.value, body.encoding)
     if body.type == "registry" and body.host is None:
         raise InvalidRequest("host: required for type registry, but missing")
@@ -160,11 +160,11 @@ async def _store(call: Call, body: SecretBody) -> None:
     if call.writes_record:
         # If a concurrent request creates the secret first, this request updates it instead.
         call.depend_on_name("secrets", body.namespace, body.name)
-    sealed = await _sealed(call, value, body.namespace, body.name, 1)
-    await call.propose(CreateSecret(row=row, value=sealed, author_rights=find_rights_to_record(call)))
+    sealed = await _encrypt_value(call, value, body.namespace, body.name, 1)
+    await call.propose(CreateSecret(row=row, value=sealed, author_rights=find_permissions_to_record(call)))
 
 
-async def _sealed(call: Call, value: bytes, namespace: str, name: str, version: int) -> SealedValue:
+async def _encrypt_value(call: Call, value: bytes, namespace: str, name: str, version: int) -> SealedValue:
     sealed = call.deps.secret_values.seal(value, namespace, name, version)
     await trio.lowlevel.checkpoint()
     return sealed
@@ -185,7 +185,7 @@ async def update(call: Call) -> Response:
         labels=body.labels,
         host=body.host,
         username=body.username,
-        author_rights=find_rights_to_record(call),
+        author_rights=find_permissions_to_record(call),
         approve=body.approve,
     )
     message = "Secret updated successfully"
@@ -203,7 +203,7 @@ async def update(call: Call) -> Response:
             admit_content(call.state, "secrets", row.name, "value", value)
             call.warnings += admit_password(call.state, row, value)
             version = row.version + 1
-            sealed = await _sealed(call, value, row.namespace, short(row.name), version)
+            sealed = await _encrypt_value(call, value, row.namespace, short(row.name), version)
             command = replace(command, version=version, value=sealed)
         await call.propose(command)
     return Response(NewestVersionAnswer(name=short(row.name), version=version, message=message))
@@ -282,4 +282,4 @@ ROUTES = (
         owner=_SECRET,
     ),
 )
-NOUNS = (SECRET,)
+RESOURCE_TYPES = (SECRET,)

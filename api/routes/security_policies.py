@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
 from api.resources.listing import Listing
 from api.views.security_policy import SecurityPolicyItem, security_policy_item
 from consensus.commands import CreateSecurityPolicy, DeleteSecurityPolicy, UpdateSecurityPolicy
@@ -12,12 +12,12 @@ from consensus.model.security_policy import BUILT_IN, DEFAULT, SecurityPolicy
 from consensus.store.state import State
 
 
-def _known(state: State) -> dict[str, SecurityPolicy]:
+def _all_policies(state: State) -> dict[str, SecurityPolicy]:
     return {DEFAULT: BUILT_IN, **state.image_policies}
 
 
 SECURITY_POLICY = replace(
-    declare_plain_noun(
+    declare_crud_resource(
         SecurityPolicy,
         about="Manage security policies, which restrict the images that may run.",
         columns={
@@ -32,9 +32,9 @@ SECURITY_POLICY = replace(
         path="/security/policies",
         listing=Listing("policies", SecurityPolicyItem),
     ),
-    has=lambda state, key: key in _known(state),
-    order=lambda state: sorted(_known(state)),
-    item=lambda context, key: security_policy_item(_known(context.state)[key]),
+    has=lambda state, key: key in _all_policies(state),
+    order=lambda state: sorted(_all_policies(state)),
+    item=lambda context, key: security_policy_item(_all_policies(context.state)[key]),
 )
-ROUTES = make_plain_routes(SECURITY_POLICY, CreateSecurityPolicy, UpdateSecurityPolicy, DeleteSecurityPolicy)
-NOUNS = (SECURITY_POLICY,)
+ROUTES = make_crud_routes(SECURITY_POLICY, CreateSecurityPolicy, UpdateSecurityPolicy, DeleteSecurityPolicy)
+RESOURCE_TYPES = (SECURITY_POLICY,)

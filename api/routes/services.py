@@ -13,7 +13,7 @@ from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.service import ServiceDetail, ServiceItem, service_detail, service_item
@@ -39,7 +39,7 @@ class CreateBody(ServiceChange, frozen=True, kw_only=True):
     namespace: Name = DEFAULT
 
 
-SERVICE = Noun(
+SERVICE = ResourceType(
     name="Service",
     plural="services",
     permission="services:read",
@@ -100,10 +100,10 @@ def _problems(change: ServiceChange, strategy: str, service_range: str) -> Itera
             if endpoint.weight != 1:
                 yield f"endpoints[{i}].weight", ignored
     if change.health_check is not None:
-        yield from _check_problems(change.health_check)
+        yield from _health_check_problems(change.health_check)
 
 
-def _check_problems(check: ServiceCheck) -> list[tuple[str, str]]:
+def _health_check_problems(check: ServiceCheck) -> list[tuple[str, str]]:
     problems = []
     if check.protocol not in PROTOCOLS:
         problems.append(("health_check.protocol", f"expected {', '.join(PROTOCOLS)}, got {check.protocol!r}"))
@@ -158,4 +158,4 @@ ROUTES = (
         subject=_SERVICE,
     ),
 )
-NOUNS = (SERVICE,)
+RESOURCE_TYPES = (SERVICE,)

@@ -117,7 +117,7 @@ async def finish_sign_on(call: Call) -> Response:
         claims = await call.services.get_shared(Providers).redeem(provider, flow, code=body.code, issuer=body.iss)
         account = find_account(call.state, provider.issuer, claims["sub"])
         name = id_token.read_name(claims, provider.username_claim) + name if account is None else account.user_id
-        user = await _admit(call, provider, flow, claims)
+        user = await _record_login(call, provider, flow, claims)
     except ApiError as error:
         call.services.journal.note(
             user_id=name,
@@ -158,7 +158,7 @@ def _open_flow(call: Call, provider: LoginProvider, body: SignOnFinishBody) -> f
     return flow
 
 
-async def _admit(call: Call, provider: LoginProvider, flow: flows.Flow, claims: id_token.Claims) -> User:
+async def _record_login(call: Call, provider: LoginProvider, flow: flows.Flow, claims: id_token.Claims) -> User:
     """Record the login, and return its user. Raises PermissionDenied if no mapping matches the person's groups."""
     groups = id_token.read_groups(claims, provider.groups_claim)
     mapped = tuple(sorted(groups & {mapping.provider_group for mapping in provider.mappings}))

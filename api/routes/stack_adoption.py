@@ -8,7 +8,7 @@ from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
-from consensus.rights.access import CHANGE_NODES, SEE_ENV
+from consensus.rights.access import CHANGE_NODES, VIEW_ENV
 
 
 async def get_stack_adoption(call: Call) -> Response:
@@ -16,7 +16,7 @@ async def get_stack_adoption(call: Call) -> Response:
     from api.formats.compose.adoption import describe_inputs
 
     name = parse_stack_name(call.path["stack_name"])
-    call.identity.authorise_in(SEE_ENV, name)
+    call.identity.authorise_in(VIEW_ENV, name)
     services = call.query.words("services")
     return Response(await describe_inputs(call, name, call.query.text("directory") or "", services))
 

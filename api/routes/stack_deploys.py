@@ -5,11 +5,11 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from api.deploy_engine.execution import Deployed, rehearse_plan
+from api.deploy_engine.execution import Deployed, dry_run_plan
 from api.deploy_engine.submission import Timeout, replanning
 from api.dispatch.call import Call
 from api.formats.compose.deploying import StackAnswer
-from api.formats.compose.rollbacks import deploy_rollback, prepare_return, prepare_rollback
+from api.formats.compose.rollbacks import deploy_rollback, prepare_rollback, prepare_rollback_to_deploy
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
 from api.resources.listing import Listing
@@ -19,7 +19,7 @@ from api.views.stack_deploy import StackDeployDetail, StackDeployItem, deploy_de
 from consensus.commands import AdvanceStackDeploy
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.queries.stack_deploys import find_checkpoint, list_deploys
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 
 
 class StackRedeployBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -44,7 +44,7 @@ async def get_stack_deploy(call: Call) -> Response:
 async def cancel_stack_deploy(call: Call) -> Response:
     """Cancel a deploy in progress, which rolls the stack back. A running migration finishes first."""
     stack = _require_deploy(call).stack
-    call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), stack)
+    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:update"), stack)
     await replanning(call, stack, lambda: _cancel(call))
     return _describe(call, _require_deploy(call))
 
@@ -56,10 +56,12 @@ async def redeploy_stack(call: Call) -> Response:
     """
     body = await call.decode_body(StackRedeployBody) if await call.has_body() else StackRedeployBody()
     stack = _require_deploy(call).stack
-    call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), stack)
+    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:update"), stack)
 
     async def attempt() -> Deployed:
-        return await deploy_rollback(call, await prepare_return(call, _require_deploy(call)), body.timeout or 0.0)
+        return await deploy_rollback(
+            call, await prepare_rollback_to_deploy(call, _require_deploy(call)), body.timeout or 0.0
+        )
 
     done = await replanning(call, stack, attempt)
     return Response(StackAnswer(name=stack, message="Stack rollback started", **asdict(done)))
@@ -77,7 +79,7 @@ async def _cancel(call: Call) -> None:
         # changes.
         rollback = await prepare_rollback(call, known, [], row)
         call.is_recovery = True
-        await rehearse_plan(call, rollback.plan.changes, applied=False)
+        await dry_run_plan(call, rollback.plan.changes, applied=False)
     await call.propose(
         AdvanceStackDeploy(stack=row.stack, number=row.number, version=row.version, status=status, message=message)
     )
@@ -100,7 +102,7 @@ def require_numbered_deploy(call: Call, stack: str, number: int) -> StackDeploy:
 
 
 def _describe(call: Call, row: StackDeploy) -> Response:
-    shows_logs = call.identity.reach(Need(Access.VIEW, "logs:read")).holds(row.stack)
+    shows_logs = call.identity.reach(RequiredPermission(Access.VIEW, "logs:read")).holds(row.stack)
     return Response(deploy_detail(call.state, row, call.now_s, call.deps.deploy_watch_s, shows_logs=shows_logs))
 
 

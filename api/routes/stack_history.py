@@ -16,11 +16,11 @@ from api.resources.route import Route
 from api.routes.stacks import require_visible_apps
 from api.views.stack_history import StackHistoryEntry, describe_entry, list_closing_lines, list_opening_lines
 from consensus.queries.stack_history import Entry, list_entries
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from runtime.container_access import NodeUnreachable
-from runtime.pipelines.logs import MOST_BYTES, READ_LOG, LogPart, LogRequest
+from runtime.pipelines.logs import MAX_LOG_BYTES, READ_LOG, LogPart, LogRequest
 
-_OPENED, _CLOSED = 4 * MOST_BYTES, 4 * MOST_BYTES + 1
+_OFFSET_AFTER_OPENING, _OFFSET_AFTER_CLOSING = 4 * MAX_LOG_BYTES, 4 * MAX_LOG_BYTES + 1
 """Sentinel log offsets, returned after the generated opening lines and after the generated closing lines.
 
 Lower offsets are positions in the pipeline run's log.
@@ -60,16 +60,18 @@ async def get_stack_history_entry(call: Call) -> Response:
 async def get_stack_history_log(call: Call) -> Response:
     """Get a chunk of a history entry's log, which covers the git clone, the build and the result."""
     entry = _require_entry(call)
-    call.identity.authorise_in(Need(Access.VIEW, "logs:read"), call.path["stack_name"])
+    call.identity.authorise_in(RequiredPermission(Access.VIEW, "logs:read"), call.path["stack_name"])
     item, run = describe_entry(call.state, entry, call.now_s, call.deps.deploy_watch_s), entry.run
     offset, has_ended = call.query.integer("offset", least=0) or 0, item.is_final and (run is None or run.status.ended)
-    part = LogPart([], offset) if offset >= _OPENED else await _read_start(call, entry, item, offset)
-    if has_ended and not part.lines and offset < _CLOSED:
-        part = LogPart(list(list_closing_lines(entry, item, has_run_log=offset < _OPENED)), _CLOSED)
+    part = LogPart([], offset) if offset >= _OFFSET_AFTER_OPENING else await _read_run_log(call, entry, item, offset)
+    if has_ended and not part.lines and offset < _OFFSET_AFTER_CLOSING:
+        part = LogPart(
+            list(list_closing_lines(entry, item, has_run_log=offset < _OFFSET_AFTER_OPENING)), _OFFSET_AFTER_CLOSING
+        )
     return Response(StackHistoryLog(part.lines, part.next_offset, has_ended, item.message, run.attempt if run else 0))
 
 
-async def _read_start(call: Call, entry: Entry, item: StackHistoryEntry, offset: int) -> LogPart:
+async def _read_run_log(call: Call, entry: Entry, item: StackHistoryEntry, offset: int) -> LogPart:
     """Return the next lines of the pipeline run's log.
 
     If the entry has no such log, or the log was lost with its node, return opening lines generated from the cluster
@@ -85,7 +87,7 @@ async def _read_start(call: Call, entry: Entry, item: StackHistoryEntry, offset:
             return part
     if run is not None and not run.status.ended:
         return LogPart([], offset)
-    return LogPart([*remarks, *list_opening_lines(entry, item)], _OPENED)
+    return LogPart([*remarks, *list_opening_lines(entry, item)], _OFFSET_AFTER_OPENING)
 
 
 def _require_entry(call: Call) -> Entry:

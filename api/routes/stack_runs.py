@@ -8,7 +8,7 @@ from api.formats.compose.stored_variables import list_secret_variables
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
-from consensus.rights.access import SEE_ENV, Access
+from consensus.rights.access import VIEW_ENV, Access
 
 
 async def prepare_run(call: Call) -> Response:
@@ -19,7 +19,7 @@ async def prepare_run(call: Call) -> Response:
     """
     body = await call.decode_body(OneOffBody)
     name = parse_stack_name(call.path["stack_name"])
-    call.identity.authorise_in(SEE_ENV, name)
+    call.identity.authorise_in(VIEW_ENV, name)
     return Response(await prepare_one_off(call, name, body, list_secret_variables(call, name)))
 
 

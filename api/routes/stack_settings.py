@@ -8,7 +8,7 @@ from api.deploy_engine.settings_patch import StackSettingsChange
 from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call, refuse_problems
 from api.formats.compose.deploying import StackAnswer
-from api.formats.compose.loader.built_images import MARKER
+from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.formats.compose.settings_change import change_settings
 from api.formats.compose.settings_view import StackSettingsAnswer, describe_settings
 from api.formats.compose.stored_files import load_files
@@ -23,7 +23,7 @@ from consensus.model.setting import section_of
 from consensus.model.stack_build import StackBuild
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_deploys import find_settings_version
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 from consensus.store.tables import list_labelled
 
 
@@ -57,9 +57,9 @@ async def get_stack_settings(call: Call) -> Response:
     """Get the variables, routes and other settings of a stack, each with its source. Secret values are null."""
     name = call.path["stack_name"]
     exists = find_settings_version(call.state, name) or find_stack_pipeline(call.state, name) is not None
-    if not (call.identity.reach(SEE_ENV).holds(name) and exists):
+    if not (call.identity.reach(VIEW_ENV).holds(name) and exists):
         require_visible_apps(call)
-    call.identity.authorise_in(SEE_ENV, name)
+    call.identity.authorise_in(VIEW_ENV, name)
     return Response(await describe_settings(call, name))
 
 
@@ -73,7 +73,7 @@ async def update_stack_settings(call: Call) -> Response:
     body = await call.decode_body(StackSettingsChange)
     name = parse_stack_name(call.path["stack_name"])
     refuse_problems(body.problems())
-    for need in (SEE_ENV, Need(Access.OPERATE, "apps:update")):
+    for need in (VIEW_ENV, RequiredPermission(Access.OPERATE, "apps:update")):
         call.identity.authorise_in(need, name)
     return Response(await change_settings(call, name, body))
 
@@ -81,9 +81,9 @@ async def update_stack_settings(call: Call) -> Response:
 async def get_stack_variables(call: Call) -> Response:
     """Get the variables to interpolate into a stack's files before a deploy. An unknown stack has none."""
     name = parse_stack_name(call.path["stack_name"])
-    if not call.identity.reach(SEE_ENV).holds(name):
+    if not call.identity.reach(VIEW_ENV).holds(name):
         require_visible_apps(call)
-    call.identity.authorise_in(SEE_ENV, name)
+    call.identity.authorise_in(VIEW_ENV, name)
     settings, images = load_settings(call, name), section_of(call.state.settings, BuildSettings)
     members = [app.spec.name for app in list_labelled(call.state, "apps", name, LABEL, name)]
     members += [job.spec.name for job in list_labelled(call.state, "jobs", name, LABEL, name)]
@@ -92,7 +92,7 @@ async def get_stack_variables(call: Call) -> Response:
     given.update(key for each in settings.services.values() for key in each.variables)
     unset = [] if has_own_files else [key for key in URL_ENGINES if key not in given]
     if has_own_files and (files := await load_files(call, name)) is not None:
-        has_own_files = not files.file.startswith(MARKER)
+        has_own_files = not files.file.startswith(GENERATED_MARKER)
     # Older clients would pass a database's password on to every service that reads `.env`.
     variables, of_databases = settings.file_variables, settings.database_variables
     own = {key: text for key, text in variables.items() if key not in of_databases or key in settings.all_variables}

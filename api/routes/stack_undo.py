@@ -13,7 +13,7 @@ from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stack_deploys import require_numbered_deploy
 from api.routes.stacks import require_visible_apps
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 
 
 class StackChangeUndoBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -39,7 +39,7 @@ async def undo_stack_change(call: Call) -> Response:
     body = await call.decode_body(StackChangeUndoBody) if await call.has_body() else StackChangeUndoBody()
     require_visible_apps(call)
     stack = call.path["stack_name"]
-    for need in (SEE_ENV, Need(Access.OPERATE, "apps:update")):
+    for need in (VIEW_ENV, RequiredPermission(Access.OPERATE, "apps:update")):
         call.identity.authorise_in(need, stack)
 
     async def attempt() -> StackUndoAnswer:

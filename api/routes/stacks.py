@@ -15,11 +15,11 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from api.containers.app_logs import LogSource
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.execution import DeployedObject
 from api.deploy_engine.layer_data import describe_stack_layers
 from api.deploy_engine.pipeline_variables import plan_forgetting_secrets
-from api.deploy_engine.removal import Removal
+from api.deploy_engine.removal import StackRemovalPlan
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stack_jobs import plan_job_starts, plan_job_stops
 from api.deploy_engine.submission import replanning
@@ -35,7 +35,7 @@ from api.formats.compose.rollbacks import undo_last_deploy
 from api.formats.compose.settings_export import add_settings
 from api.formats.compose.stored_files import load_files, plan_storage
 from api.formats.compose.stored_variables import list_secret_variables
-from api.formats.compose.translation import list_present
+from api.formats.compose.translation import list_existing_objects
 from api.formats.helm.releases import find_release_secret
 from api.formats.helm.secrets import plan_deletion
 from api.http.errors import Conflict, InvalidRequest, NotFound
@@ -44,9 +44,9 @@ from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
 from api.resources.memo import Memo
 from api.resources.names import get_read_need
-from api.resources.noun import Noun, ReadContext
+from api.resources.noun import ReadContext, ResourceType
 from api.resources.route import Route
-from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, answer_logs
+from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, respond_with_logs
 from api.views.job import list_stack_jobs
 from api.views.stack import (
     LABEL,
@@ -70,12 +70,12 @@ from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.stack_property import list_copied
 from consensus.queries.stack_state import list_tracked_runs, returns_to_stop
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
-_OCCUPYING = ("apps", "jobs", "volumes")
+_STACK_CONTENT_TABLES = ("apps", "jobs", "volumes")
 
 
 class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -97,12 +97,12 @@ def _visible(context: ReadContext, name: str) -> bool:
 
 
 def _make_view(context: ReadContext, name: str, apps: Sequence[App], watch_s: float = 0.0) -> StackView:
-    may_see = context.identity.reach(SEE_ENV).holds(name)
-    shows_logs = context.identity.reach(Need(Access.VIEW, "logs:read")).holds(name)
+    may_see = context.identity.reach(VIEW_ENV).holds(name)
+    shows_logs = context.identity.reach(RequiredPermission(Access.VIEW, "logs:read")).holds(name)
     return StackView(context.state, name, apps, context.now_s, watch_s, shows_variables=may_see, shows_logs=shows_logs)
 
 
-STACK = Noun(
+STACK = ResourceType(
     name="Stack",
     plural="stacks",
     permission="",
@@ -125,7 +125,7 @@ async def list_stacks(call: Call) -> Response:
     """List the stacks that you may see."""
     context, used = call.read_context, call.read_list_request().used_fields
     # Every open dashboard requests this list after each change, so they share the work.
-    views, readable = call.services.get_shared(_make_view_cache), context.identity.reach(SEE_ENV)
+    views, readable = call.services.get_shared(_make_view_cache), context.identity.reach(VIEW_ENV)
 
     def show(name: str) -> StackItem:
         key = name, readable.holds(name)
@@ -190,7 +190,7 @@ async def revert_stack(call: Call) -> Response:
     body = await call.decode_body(StackRevertBody) if await call.has_body() else StackRevertBody()
     require_visible_apps(call)
     name = call.path["stack_name"]
-    call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), name)
+    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:update"), name)
     done = await replanning(call, name, lambda: undo_last_deploy(call, name, body.checkpoint, body.failed))
     if done is None:
         return Response(StackAnswer(name=name, message="There was nothing to roll back", objects=[], warnings=[]))
@@ -204,8 +204,8 @@ async def read_compose_file(call: Call) -> Response:
     body = await call.decode_body(ComposeFiles)
     name = parse_stack_name(call.path["stack_name"])
     # Reveal the stack's contents only to users who may deploy it.
-    may_see = call.identity.reach(SEE_ENV).holds(name)
-    present = list_present(call.state, name) if may_see else {}
+    may_see = call.identity.reach(VIEW_ENV).holds(name)
+    present = list_existing_objects(call.state, name) if may_see else {}
     variables = load_settings(call, name).file_variables if may_see else {}
     return Response(
         await trio.to_thread.run_sync(partial(read_project, name, body, present, stack_variables=variables))
@@ -216,7 +216,7 @@ async def get_stack_file(call: Call) -> Response:
     """Get the Compose file of a stack's last deploy, with its accompanying files and variables."""
     require_visible_apps(call)
     name = call.path["stack_name"]
-    call.identity.authorise_in(SEE_ENV, name)
+    call.identity.authorise_in(VIEW_ENV, name)
     files = await load_files(call, name)
     if files is None:
         raise NotFound(f"the last deploy of stack {name!r} came without its compose file")
@@ -241,10 +241,12 @@ async def delete_stack(call: Call) -> Response:
     of settings, the settings are deleted.
     """
     name = call.path["stack_name"]
-    if not (_visible(call.read_context, name) and any(list_copied(call.state, each, name) for each in _OCCUPYING)):
+    if not (
+        _visible(call.read_context, name) and any(list_copied(call.state, each, name) for each in _STACK_CONTENT_TABLES)
+    ):
         require_visible_apps(call)
-    detachment = plan_detachment(call.state, name)
-    removal = Removal(call, name, volumes=call.query.boolean("volumes"), secrets=call.query.boolean("secrets"))
+    detachment = plan_git_disconnect(call.state, name)
+    removal = StackRemovalPlan(call, name, volumes=call.query.boolean("volumes"), secrets=call.query.boolean("secrets"))
     more = (await plan_storage(call, name, None)).operations
     if detachment:
         # Delete the pipeline as a `RecordWrite`, so that its variables are not saved to stack settings that may be
@@ -272,7 +274,7 @@ def _plan_adoption_deletion(call: Call, stack: str) -> list[DeleteAdoption]:
     """
     if not call.state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack):
         return []
-    call.identity.authorise_in(Need(Access.OPERATE, "apps:delete"), stack)
+    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:delete"), stack)
     # If the rollback was refused, deleting the services is what lets the node restart the project.
     is_stuck = find_open_deploy(call.state, stack) is None and find_open_adoption(call.state, stack) is not None
     return [] if is_stuck else [DeleteAdoption(stack)]
@@ -281,17 +283,17 @@ def _plan_adoption_deletion(call: Call, stack: str) -> list[DeleteAdoption]:
 def _plan_other_deletions(call: Call, stack: str) -> dict[str, Operation]:
     """Plan the deletion of a stack's network policies and Helm release, as far as the user has permission."""
     operations = {}
-    if call.identity.reach(Need(Access.OPERATE, "network-policies:delete")).holds(None):
+    if call.identity.reach(RequiredPermission(Access.OPERATE, "network-policies:delete")).holds(None):
         for policy in list_labelled(call.state, "network_policies", stack, LABEL, stack):
             path = f"/security/network-policies/{policy.name}"
             operations[f"network-policy {policy.name}"] = Operation("DELETE", path)
     release = find_release_secret(call.state, stack, stack)
-    if release is not None and call.identity.reach(Need(Access.OPERATE, "secrets:delete")).holds(stack):
+    if release is not None and call.identity.reach(RequiredPermission(Access.OPERATE, "secrets:delete")).holds(stack):
         operations[f"release {stack}"] = plan_deletion(release)
     return operations
 
 
-def plan_detachment(state: State, stack: str) -> dict[str, Operation]:
+def plan_git_disconnect(state: State, stack: str) -> dict[str, Operation]:
     """Return the operation that disconnects a stack from its git repository, keyed by its title.
 
     The result is empty if the stack is not deployed from git.
@@ -353,7 +355,7 @@ def _may_resume(state: State, app: App) -> bool:
 
 
 async def _change_apps(
-    call: Call, changes: Mapping[str, str], plan_jobs: Callable[[State, str], Iterable[Planned]], message: str
+    call: Call, changes: Mapping[str, str], plan_jobs: Callable[[State, str], Iterable[PlannedChange]], message: str
 ) -> Response:
     """Stop, start or restart the stack's apps atomically.
 
@@ -361,7 +363,7 @@ async def _change_apps(
     """
     name = call.path["stack_name"]
     # Check the permission even if there is nothing to do.
-    call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), name)
+    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:update"), name)
     operations = {
         f"app {app}": Operation("POST", f"/restart?namespace={name}", {"name": app})
         if verb == "restart"
@@ -382,7 +384,7 @@ async def get_stack_logs(call: Call) -> Response | Raw | Stream:
     """Get the logs of all apps and jobs of a stack."""
     require_visible_apps(call)
     name = call.path["stack_name"]
-    call.identity.authorise_in(Need(Access.VIEW, "logs:read"), name)
+    call.identity.authorise_in(RequiredPermission(Access.VIEW, "logs:read"), name)
 
     def tasks(state: State) -> list[Task]:
         owners: list[App | Job] = [*apps_by_stack(state).get(name, ()), *list_stack_jobs(state, name)]
@@ -390,7 +392,7 @@ async def get_stack_logs(call: Call) -> Response | Raw | Stream:
 
     source = LogSource(tasks, lambda state: name not in apps_by_stack(state))
     apps = [(app.spec.namespace, short(app.name)) for app in apps_by_stack(call.state).get(name, ())]
-    return await answer_logs(call, source, apps=apps)
+    return await respond_with_logs(call, source, apps=apps)
 
 
 ROUTES = (
@@ -473,4 +475,4 @@ ROUTES = (
         replicated=False,
     ),
 )
-NOUNS = (STACK,)
+RESOURCE_TYPES = (STACK,)

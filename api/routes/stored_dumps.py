@@ -11,8 +11,8 @@ from consensus.model.volume import Volume
 from consensus.queries.dumps import add_loader, map_apps
 from consensus.queries.recovery import mention_archive
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
-from runtime.volumes.backups.names import explain_doubt, list_candidates, parse_name
-from runtime.volumes.gateway import RESTORE_DUMP, STORED
+from runtime.volumes.backups.names import explain_ambiguity, list_restore_candidates, parse_name
+from runtime.volumes.gateway import LIST_STORED_BACKUPS, RESTORE_DUMP
 from runtime.volumes.results import LoadedDump
 
 
@@ -29,9 +29,9 @@ async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
 
     Raises Conflict if there is none or the user must choose one explicitly, and VolumeError.
     """
-    stored = await call.deps.nodes.call(node_id, STORED, spec.name)
+    stored = await call.deps.nodes.call(node_id, LIST_STORED_BACKUPS, spec.name)
     source = call.state.volumes.get(spec.volume)
-    candidates = list_candidates(
+    candidates = list_restore_candidates(
         stored, "" if spec.dump is None else spec.dump.kind, "" if source is None else source.restored_line
     )
     if not candidates:
@@ -45,7 +45,7 @@ async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
             f"name the backup to restore: the newest, {last.stored}, is in the directory of node {last.node_id}."
             f" The newest one that node {node_id} can read is {candidates[0].name}"
         )
-    if doubt := explain_doubt(candidates):
+    if doubt := explain_ambiguity(candidates):
         raise Conflict(f"name the backup to restore: {doubt}")
     return candidates[0].name
 

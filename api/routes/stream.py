@@ -7,7 +7,7 @@ from msgspec import Struct
 from api.dispatch.call import Call
 from api.dispatch.sockets import SocketCall, SocketRoute
 from api.events import websocket as event_socket
-from api.events.feed import EventItem, Feed, Filter, all_remembered
+from api.events.feed import EventItem, Feed, Filter, list_all_stored_events
 from api.events.sse import EventBody
 from api.http.liveness import require_live
 from api.http.parameter import Kind, Parameter
@@ -43,7 +43,7 @@ async def list_events(call: Call) -> Response:
     since = query.text("since")
     limit = query.integer("limit", least=1, most=MAX_LIMIT) or DEFAULT_LIMIT
     offset = query.integer("offset")
-    events = await all_remembered(call.deps.replica, wanted, since=since)
+    events = await list_all_stored_events(call.deps.replica, wanted, since=since)
     total = len(events)
     if offset is None:
         offset = 0 if since is not None else max(0, total - limit)

@@ -12,14 +12,14 @@ from api.resources.names import get_read_need
 from api.resources.route import Route
 from api.routes.stacks import require_visible_apps
 from api.views.replication import ReplicationView, make_replication
-from api.views.survival import Fate, MachineLoss, Survival, list_holders, sum_up
+from api.views.survival import Fate, NodeFailureImpact, Survival, list_hosting_nodes, summarise_failure_impact
 from consensus.model.app import App
 from consensus.model.volume import Volume
 from consensus.rights.access import Access
 from consensus.store import lookups
 
 
-async def _judge(
+async def _evaluate_failure_impact(
     call: Call, node_ids: Collection[str], apps: Sequence[App], volumes: Sequence[Volume] = ()
 ) -> Survival:
     context, voters = call.read_context, call.deps.cluster.voters
@@ -33,21 +33,21 @@ async def _judge(
 
     def list_fates() -> Iterator[Fate]:
         for number, node_id in enumerate(sorted(node_ids)):
-            loss = MachineLoss(state, node_id, voters=voters, homeless=homeless[node_id], find_copies=find_copies)
-            fates = loss.list_fates(apps, volumes)
+            loss = NodeFailureImpact(state, node_id, voters=voters, homeless=homeless[node_id], find_copies=find_copies)
+            fates = loss.list_impacts(apps, volumes)
             yield from (each for each in fates if each.kind != "volume" or sees_volumes.holds(each.namespace))
             # The impact on domains is the same for every node, so report it once.
             if number == 0 and any(app.spec.routes for app in apps):
-                yield loss.judge_domains()
+                yield loss.evaluate_domains()
 
     fates = list(list_fates())
-    return sum_up(list(list_fates()) if await context.ask_nodes() else fates)
+    return summarise_failure_impact(list(list_fates()) if await context.ask_nodes() else fates)
 
 
 async def get_stack_survival(call: Call) -> Response:
     """Get how a stack would be affected by the failure of each machine that holds its replicas or data."""
     apps = require_visible_apps(call)
-    return Response(await _judge(call, list_holders(call.state, apps), apps))
+    return Response(await _evaluate_failure_impact(call, list_hosting_nodes(call.state, apps), apps))
 
 
 async def get_node_survival(call: Call) -> Response:
@@ -58,7 +58,9 @@ async def get_node_survival(call: Call) -> Response:
     volumes = (state.volumes[name] for name in state.find(lookups.VOLUMES_BY_NODE, node.id))
     visible = [app for app in apps if app is not None and sees_apps.holds(app.spec.namespace)]
     return Response(
-        await _judge(call, [node.id], visible, [each for each in volumes if each.is_bound and not each.snapshot])
+        await _evaluate_failure_impact(
+            call, [node.id], visible, [each for each in volumes if each.is_bound and not each.snapshot]
+        )
     )
 
 

@@ -38,8 +38,8 @@ class TenantBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield a (field, message) pair for each validation error that the field types cannot catch."""
-        yield from _within("resource_quotas", self.resource_quotas)
-        yield from _within("defaults", self.defaults)
+        yield from _prefix_problems("resource_quotas", self.resource_quotas)
+        yield from _prefix_problems("defaults", self.defaults)
 
 
 class QuotasBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -70,8 +70,8 @@ class TenantUpdate(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     labels: dict[str, str] | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        yield from _within("resource_quotas", self.resource_quotas)
-        yield from _within("defaults", self.defaults)
+        yield from _prefix_problems("resource_quotas", self.resource_quotas)
+        yield from _prefix_problems("defaults", self.defaults)
 
 
 class NamespaceBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -89,6 +89,6 @@ class MemberBody(Struct, frozen=True, forbid_unknown_fields=True):
     password: Password | None = None
 
 
-def _within(field: str, value: Quotas | QuotasBody | Defaults | None) -> Iterator[tuple[str, str]]:
+def _prefix_problems(field: str, value: Quotas | QuotasBody | Defaults | None) -> Iterator[tuple[str, str]]:
     for path, text in () if value is None else value.problems():
         yield f"{field}.{path}", text

@@ -17,7 +17,7 @@ _DATA = ("backup_schedules", "volumes")
 assert {*_TABLES, *_DATA} == NAMED_TABLES, "deletions would leave something behind"
 
 
-def deletions(state: State, tenant: Tenant, *, volumes: bool) -> Iterator[Operation]:
+def plan_tenant_deletions(state: State, tenant: Tenant, *, volumes: bool) -> Iterator[Operation]:
     """Yield the DELETE operations for a tenant's objects, in an order that the cluster accepts.
 
     Services that belong to apps are skipped, because they are deleted with their apps.

@@ -18,13 +18,13 @@ from api.http.errors import Conflict, NotFound, PermissionDenied
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun, ReadContext
+from api.resources.noun import ReadContext, ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
-from api.routes.owners import explain_leaving
+from api.routes.owners import describe_user_deletion
 from api.routes.tenant_bodies import MemberBody, NamespaceBody, QuotasBody, TenantBody, TenantUpdate
-from api.routes.tenant_contents import deletions
+from api.routes.tenant_contents import plan_tenant_deletions
 from api.routes.top_level_domains import is_top_level_domain
 from api.routes.users import make_user
 from api.views.tenant import (
@@ -54,12 +54,12 @@ from consensus.model.namespace import DEFAULT, name_from
 from consensus.model.tenant import Tenant
 from consensus.model.user import Role
 from consensus.rights import grants
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store import lookups
 from consensus.store.state import State
 
-_READ = Need(Access.VIEW, "tenants:read")
-_UPDATE = Need(Access.ADMIN, "tenants:update")
+_READ = RequiredPermission(Access.VIEW, "tenants:read")
+_UPDATE = RequiredPermission(Access.ADMIN, "tenants:update")
 _CASCADE = Parameter("cascade", Kind.BOOLEAN, "delete everything in its namespaces, too, except volumes")
 _VOLUMES = Parameter("volumes", Kind.BOOLEAN, "with `cascade`: delete the volumes with their data, too")
 
@@ -86,13 +86,13 @@ class TenantMessage(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def _visible(context: ReadContext, key: str) -> bool:
+def _is_visible(context: ReadContext, key: str) -> bool:
     """Return whether the user is the tenant's owner or a member, or may read tenants cluster-wide."""
     tenant, user_id = context.state.tenants[key], context.identity.user_id
     return context.identity.reach(_READ).everywhere or user_id == tenant.owner_id or user_id in tenant.members
 
 
-TENANT = Noun(
+TENANT = ResourceType(
     name="Tenant",
     plural="tenants",
     permission="",
@@ -101,26 +101,26 @@ TENANT = Noun(
     item=lambda context, key: tenant_item(context.state.tenants[key]),
     detail=lambda context, key: tenant_detail(context.state, context.state.tenants[key], context.now_s),
     type=TenantDetail,
-    visible=_visible,
+    visible=_is_visible,
     listing=Listing("tenants", TenantItem),
 )
 
 
-def _seen(call: Call) -> Tenant:
+def _require_visible_tenant(call: Call) -> Tenant:
     """Return the tenant named in the request path. Raises NotFound if it is missing or hidden from the user."""
     tenant_id = call.path["tenant_id"]
     tenant = call.state.tenants.get(tenant_id)
-    if tenant is None or not _visible(call.read_context, tenant_id):
+    if tenant is None or not _is_visible(call.read_context, tenant_id):
         raise NotFound(f"there is no tenant {tenant_id!r}")
     return tenant
 
 
-def _managed(call: Call) -> Tenant:
+def _require_managed_tenant(call: Call) -> Tenant:
     """Return the tenant named in the request path, after checking that the user is its owner or an admin.
 
     Raises NotFound or PermissionDenied.
     """
-    tenant = _seen(call)
+    tenant = _require_visible_tenant(call)
     identity = call.identity
     # A key acts as the owner only if it was created with all of the owner's permissions in the tenant.
     is_unrestricted = all(key.tenants.get(tenant.id) == Role.ADMIN for key in identity.keys)
@@ -142,18 +142,18 @@ def _is_in_use(state: State, namespace: str) -> bool:
     )
 
 
-def _authorise_taking(call: Call, namespaces: Iterable[str]) -> None:
+def _authorise_namespace_assignment(call: Call, namespaces: Iterable[str]) -> None:
     """Raise PermissionDenied if any of `namespaces` is in use and the caller lacks admin permissions in it.
 
     Called before the namespaces are assigned to a tenant, whose owner gains those permissions.
     """
     used = [name for name in namespaces if call.state.find_tenant(name) is not None or _is_in_use(call.state, name)]
-    delegation.require_rights(call, grants.of_namespaces(Role.ADMIN, used), what="the tenant's owner")
+    delegation.require_permissions(call, grants.of_namespaces(Role.ADMIN, used), what="the tenant's owner")
 
 
 async def get_tenant(call: Call) -> Response:
     """Get a tenant with its quotas and members."""
-    return Response(tenant_detail(call.state, _seen(call), call.now_s))
+    return Response(tenant_detail(call.state, _require_visible_tenant(call), call.now_s))
 
 
 async def create_tenant(call: Call) -> Response:
@@ -165,11 +165,11 @@ async def create_tenant(call: Call) -> Response:
         owner_id=body.owner_id or call.identity.user_id,
         created_at_s=call.now_s,
         updated_at_s=call.now_s,
-        **{name: getattr(body, name) for name in _SAME},
+        **{name: getattr(body, name) for name in _COPIED_FIELDS},
     )
-    _authorise_taking(call, tenant.namespaces)
+    _authorise_namespace_assignment(call, tenant.namespaces)
     if tenant.owner_id != call.identity.user_id:
-        delegation.require_lasting(call, "the tenant's owner")
+        delegation.require_non_expiring(call, "the tenant's owner")
     await call.propose(CreateTenant(tenant=tenant))
     answer = TenantAnswer(
         id=tenant.id,
@@ -183,7 +183,7 @@ async def create_tenant(call: Call) -> Response:
     return Response(answer, status=201)
 
 
-_SAME = ("name", "isolation_level", "resource_quotas", "defaults", "namespaces", "description", "labels")
+_COPIED_FIELDS = ("name", "isolation_level", "resource_quotas", "defaults", "namespaces", "description", "labels")
 
 
 async def update_tenant(call: Call) -> Response:
@@ -212,7 +212,7 @@ async def delete_tenant(call: Call) -> Response:
     """Delete a tenant. Without `cascade`, its namespaces must be empty."""
     tenant = call.require_row(call.state.tenants, "tenant_id", "tenant")
     cascade, volumes = call.query.boolean(_CASCADE.name), call.query.boolean(_VOLUMES.name)
-    operations = list(deletions(call.state, tenant, volumes=volumes)) if cascade else []
+    operations = list(plan_tenant_deletions(call.state, tenant, volumes=volumes)) if cascade else []
     command = DeleteTenant(tenant_id=tenant.id, kept=cascade and not volumes)
     if operations:
         titles = [*(each.path.partition("?")[0] for each in operations), f"/tenants/{tenant.id}"]
@@ -227,7 +227,7 @@ async def add_namespace(call: Call) -> Response:
 
     The tenant's owner may only add a namespace that nothing uses or refers to. An admin may add any namespace.
     """
-    tenant, body = _managed(call), await call.decode_body(NamespaceBody)
+    tenant, body = _require_managed_tenant(call), await call.decode_body(NamespaceBody)
     previous = call.state.find_tenant(body.namespace)
     if body.move:
         call.identity.authorise(_UPDATE)
@@ -243,7 +243,7 @@ async def add_namespace(call: Call) -> Response:
             f"namespace {body.namespace!r} is a top-level domain, and its services would shadow names such as"
             f" example.{body.namespace}: choose another name, such as {tenant.id}-dev, or ask an admin"
         )
-    _authorise_taking(call, [body.namespace])
+    _authorise_namespace_assignment(call, [body.namespace])
     moved_from = previous.id if previous is not None and body.move else ""
     await call.propose(AssignNamespace(tenant_id=tenant.id, namespace=body.namespace, previous=moved_from))
     answer = TenantNamespaceAnswer(
@@ -274,7 +274,7 @@ async def update_quotas(call: Call) -> Response:
 
 async def get_usage(call: Call) -> Response:
     """Get the resource usage that counts against a tenant's quotas."""
-    tenant = _seen(call)
+    tenant = _require_visible_tenant(call)
     return Response(tenant_usage(call.state, tenant, call.now_s))
 
 
@@ -297,7 +297,7 @@ async def _suspend(call: Call, *, suspended: bool) -> Response:
 
 async def set_member(call: Call) -> Response:
     """Give a user a role in a tenant, optionally creating the user."""
-    tenant, body = _managed(call), await call.decode_body(MemberBody)
+    tenant, body = _require_managed_tenant(call), await call.decode_body(MemberBody)
     delegation.authorise_grant(call, grants.of_namespaces(body.role, tenant.namespaces), what="a member")
     commands: list[AnyCommand] = []
     if body.password is not None:
@@ -312,12 +312,12 @@ async def set_member(call: Call) -> Response:
 
 async def remove_member(call: Call) -> Response:
     """Remove a member from a tenant. A user who was created for the tenant and has no other permissions is deleted."""
-    tenant, user_id = _managed(call), call.path["user_id"]
+    tenant, user_id = _require_managed_tenant(call), call.path["user_id"]
     if user_id not in tenant.members:
         raise NotFound(f"tenant {tenant.id!r} has no member {user_id!r}")
     user = call.state.users[user_id]
     own = user.tenant == tenant.id and not has_uses_beyond(call.state, user, tenant.id)
-    fates = explain_leaving(call, user_id) if own else []
+    fates = describe_user_deletion(call, user_id) if own else []
     await call.propose(DeleteUser(user_id=user_id) if own else SetMember(tenant_id=tenant.id, user_id=user_id))
     return Response(TenantMessage(tenant_id=tenant.id, message="; ".join([f"{user_id} has left the tenant", *fates])))
 
@@ -380,4 +380,4 @@ ROUTES = (
     ),
     _route("DELETE", "/tenants/{tenant_id}/members/{user_id}", remove_member, access=Access.SELF, answer=TenantMessage),
 )
-NOUNS = (TENANT,)
+RESOURCE_TYPES = (TENANT,)

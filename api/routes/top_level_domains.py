@@ -9,13 +9,17 @@ from __future__ import annotations
 from functools import cache
 from pathlib import Path
 
-_PRIVATE = "consul corp example home internal intranet invalid lan local localdomain localhost private svc test"
+_PRIVATE_SUFFIXES = (
+    "consul corp example home internal intranet invalid lan local localdomain localhost private svc test"
+)
 """Domain suffixes that are reserved, or common in private networks."""
 
 
 @cache
 def _read_names() -> frozenset[str]:
-    return frozenset([*Path(__file__).with_suffix(".txt").read_text(encoding="ascii").split(), *_PRIVATE.split()])
+    return frozenset(
+        [*Path(__file__).with_suffix(".txt").read_text(encoding="ascii").split(), *_PRIVATE_SUFFIXES.split()]
+    )
 
 
 def is_top_level_domain(name: str) -> bool:

@@ -12,7 +12,7 @@ from api.http.responses import Response
 from api.interfaces.upgrade import CANCEL_UPGRADE, START_UPGRADE, Upgrade, UpgradeRequest
 from api.resources.node_names import resolve_node
 from api.resources.route import Route
-from consensus.model.node import name_nodes
+from consensus.model.node import format_node_ids
 from consensus.rights.access import Access
 
 
@@ -30,7 +30,9 @@ class NewUpgrade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 def _check_source(call: Call, source: str | None) -> None:
     if source is not None and source not in call.state.nodes:
-        raise InvalidRequest(f"source: expected a node such as {name_nodes(call.state.nodes)}, got {source[:80]!r}")
+        raise InvalidRequest(
+            f"source: expected a node such as {format_node_ids(call.state.nodes)}, got {source[:80]!r}"
+        )
 
 
 async def start_upgrade(call: Call) -> Response:
@@ -58,7 +60,7 @@ async def get_upgrade(call: Call) -> Response:
         return Response(found[0])
     if source is not None and problems:
         raise Unavailable(problems[0].message)
-    silent = f"; no response from {name_nodes(each.node_id for each in problems)}" if problems else ""
+    silent = f"; no response from {format_node_ids(each.node_id for each in problems)}" if problems else ""
     raise NotFound(f"no node knows of an upgrade{silent}")
 
 

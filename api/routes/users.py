@@ -17,11 +17,11 @@ from api.http.errors import AuthenticationFailed, InvalidRequest, PermissionDeni
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun
+from api.resources.noun import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
-from api.routes.owners import authorise_heir, explain_leaving
+from api.routes.owners import authorise_new_owner, describe_user_deletion
 from consensus.apply.user import find_keys, plan_password_change
 from consensus.commands import CreateUser, DeleteUser, UpdateUser
 from consensus.encoding.timestamp import format_utc
@@ -29,10 +29,10 @@ from consensus.model.user import Role, User
 from consensus.queries.provider_users import explain_lapse
 from consensus.queries.second_factors import find_second_factor
 from consensus.rights import grants
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 
-_UPDATE = Need(Access.ADMIN, "users:update")
+_UPDATE = RequiredPermission(Access.ADMIN, "users:update")
 Username = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$")]
 Password = Annotated[str, Meta(min_length=8, max_length=256)]
 
@@ -102,7 +102,7 @@ def _find(call: Call) -> User:
     return call.require_row(call.state.users, "user_id", "user")
 
 
-USER = Noun(
+USER = ResourceType(
     name="User",
     plural="users",
     permission="users:read",
@@ -139,9 +139,9 @@ async def make_user(call: Call, username: str, password: str, *, role: str, tena
     )
 
 
-def _require_rights_of(call: Call, user: User) -> None:
+def _require_permissions_of(call: Call, user: User) -> None:
     """Raise PermissionDenied if `user` has a permission that the caller lacks."""
-    delegation.require_rights(call, grants.of_user(call.state, user), what=f"user {user.username}")
+    delegation.require_permissions(call, grants.of_user(call.state, user), what=f"user {user.username}")
 
 
 async def create_user(call: Call) -> Response:
@@ -161,11 +161,11 @@ async def delete_user(call: Call) -> Response:
     """
     user_id, heir = call.path["user_id"], call.query.text("hand_to") or ""
     if user_id in call.state.users:
-        _require_rights_of(call, _find(call))
+        _require_permissions_of(call, _find(call))
     if heir == user_id:
         raise InvalidRequest("parameter 'hand_to': expected a user other than the one being deleted")
-    heir = heir and authorise_heir(call, heir, field="parameter 'hand_to'")
-    warnings = explain_leaving(call, user_id, heir)
+    heir = heir and authorise_new_owner(call, heir, field="parameter 'hand_to'")
+    warnings = describe_user_deletion(call, user_id, heir)
     await call.propose(DeleteUser(user_id=user_id, heir=heir))
     return Response(Message(id=user_id, message="User deleted successfully", warnings=warnings))
 
@@ -180,8 +180,8 @@ async def set_password(call: Call) -> Response:
         await check_own_password(call, body.current_password, field="current_password")
     else:
         call.identity.authorise(_UPDATE)
-        _require_rights_of(call, _find(call))
-        delegation.require_lasting(call, "a password")
+        _require_permissions_of(call, _find(call))
+        delegation.require_non_expiring(call, "a password")
     user = _find(call)
     password_hash = await _hash_password(call, user.username, body.password)
     message = "Password changed successfully; existing tokens are no longer valid"
@@ -211,7 +211,7 @@ async def check_own_password(call: Call, password: str | None, *, field: str) ->
 async def set_role(call: Call) -> Response:
     """Set the role of a user."""
     user, body = _find(call), await call.decode_body(RoleBody)
-    _require_rights_of(call, user)
+    _require_permissions_of(call, user)
     delegation.authorise_grant(call, grants.of_roles(call.state, [body.role]), what=f"a user of role {body.role}")
     await call.propose(UpdateUser(user_id=user.id, role=body.role))
     return Response(Message(id=user.id, message="Role changed successfully"))
@@ -261,4 +261,4 @@ ROUTES = (
         subject=_USER,
     ),
 )
-NOUNS = (USER,)
+RESOURCE_TYPES = (USER,)

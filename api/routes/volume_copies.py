@@ -18,12 +18,12 @@ from api.views.replication import VolumeCopyView, list_copies
 from consensus.commands import PromoteCopy, SetVolumePolicy
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
-from consensus.model.quantity import Duration, Memory, memory_bytes, unreadable
+from consensus.model.quantity import Duration, Memory, memory_bytes, parse_problems
 from consensus.model.volume import Volume
-from consensus.model.volume_group import MOST_COPIES, PolicyRequest, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import MAX_COPIES, PolicyRequest, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
 from consensus.queries.architectures import warn_of_move
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.volume_groups import (
     find_companions,
     find_group,
@@ -35,7 +35,7 @@ from consensus.queries.volume_groups import (
 from consensus.rights.access import Access
 from consensus.store.state import State
 
-Copies = Annotated[int, Meta(ge=1, le=MOST_COPIES)]
+Copies = Annotated[int, Meta(ge=1, le=MAX_COPIES)]
 FailoverMode = Literal["auto", "manual"]
 _POLICY_FIELDS = ("copies", "pooled", "max_loss", "failover", "sync_interval")
 
@@ -146,7 +146,7 @@ async def update_volume(call: Call) -> Response:
     before = find_policy(call.state, volume.name)
     policy = read_policy(body, volume, before)
     if body.size is not None:
-        refuse_problems(unreadable("size", memory_bytes, body.size))
+        refuse_problems(parse_problems("size", memory_bytes, body.size))
     elif policy is None:
         raise InvalidRequest(f"expected at least one of the fields {', '.join(VolumeChangeBody.__struct_fields__)}")
     authorise_companions(call, volume)
@@ -217,7 +217,7 @@ async def promote_volume(call: Call) -> Response:
         message="Nothing was changed",
     )
     if body.dry_run:
-        await call.rehearse(PromoteCopy(volume.name, body.node))
+        await call.perform_dry_run(PromoteCopy(volume.name, body.node))
         return Response(answer)
     await call.propose(PromoteCopy(volume.name, body.node))
     return Response(replace(answer, message="Promotion ordered"), status=202)
@@ -227,18 +227,20 @@ def _find_newest(copies: Sequence[VolumeCopyView]) -> VolumeCopyView | None:
     return max((copy for copy in copies if copy.data_at), key=lambda copy: copy.data_at or "", default=None)
 
 
-def _prefer_intact(state: State, group: VolumeGroup, copies: Sequence[VolumeCopyView]) -> Sequence[VolumeCopyView]:
+def _prefer_undamaged_replicas(
+    state: State, group: VolumeGroup, copies: Sequence[VolumeCopyView]
+) -> Sequence[VolumeCopyView]:
     return [copy for copy in copies if copy.data_at and not is_damaged(state, group.keys, copy.node_id)] or copies
 
 
 def _describe_loss(state: State, group: VolumeGroup, candidates: Sequence[VolumeCopyView]) -> str:
     names = f"volume{'s' * (len(group.keys) > 1)} {', '.join(map(short, group.volumes))}"
-    newest = _find_newest(_prefer_intact(state, group, candidates))
+    newest = _find_newest(_prefer_undamaged_replicas(state, group, candidates))
     if newest is None:
         loss = f"No node has reported a complete replica of {names}, so it is unknown how much would be lost."
     else:
         loss = f"The replica on node {newest.node_id} lacks what was written to {names} after {newest.data_at}."
-    if not is_away(state, group.writer):
+    if not is_lost_or_removed(state, group.writer):
         return f"{loss} Node {group.writer} does not find the data."
     node = state.nodes.get(group.writer)
     since = "has left the cluster" if node is None else f"has been unreachable since {format_utc(node.status_since_s)}"
@@ -248,17 +250,17 @@ def _describe_loss(state: State, group: VolumeGroup, candidates: Sequence[Volume
 def _warn_of_promotion(
     state: State, group: VolumeGroup, copies: Sequence[VolumeCopyView], chosen: str
 ) -> Iterator[str]:
-    if group.fence != "armed" and is_away(state, group.writer):
+    if group.fence != "armed" and is_lost_or_removed(state, group.writer):
         yield (
             f"node {group.writer} is not fenced: if that machine still runs, its containers keep accepting writes that"
             " the replica never gets. Turn it off first"
         )
     candidates = [copy for copy in copies if copy.role == "copy" and chosen in ("", copy.node_id)]
-    for copy in _prefer_intact(state, group, candidates):
+    for copy in _prefer_undamaged_replicas(state, group, candidates):
         if is_damaged(state, group.keys, copy.node_id):
             yield f"the replica on node {copy.node_id} has unreadable files, which `hivemind alert ls` names"
         yield from warn_of_move(state, group.keys, group.writer, copy.node_id)
-    newest = _find_newest(_prefer_intact(state, group, copies))
+    newest = _find_newest(_prefer_undamaged_replicas(state, group, copies))
     own = _find_newest([copy for copy in copies if copy.node_id == chosen])
     if newest is not None and own is not None and newest.data_at != own.data_at:
         yield f"the replica on node {newest.node_id} is newer, with the data up to {newest.data_at}"

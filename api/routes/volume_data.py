@@ -14,9 +14,9 @@ from functools import partial
 import structlog
 from msgspec import Struct, field
 
-from api.admission.data_placement import may_hold, require_place
+from api.admission.data_placement import may_hold, require_allowed_node
 from api.dispatch.call import Call
-from api.dispatch.turns import taking_volume
+from api.dispatch.turns import lock_volume
 from api.http.byte_body import Archive
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
@@ -24,7 +24,7 @@ from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.archive_reach import describe_archive_reach
+from api.routes.archive_reach import describe_newer_wal_archive
 from api.routes.stored_dumps import choose_backup, is_dump, require_loader, restore_dump
 from api.routes.volume_moves import hand_over, needs_handover, suggest_pool
 from api.views.volume import VolumeItem, users_by_volume, volume_item
@@ -37,7 +37,7 @@ from consensus.model.operation import Activity
 from consensus.model.volume import BEFORE_UPDATE, Volume
 from consensus.queries.architectures import warn_of_move
 from consensus.queries.copy_records import (
-    describe_absent,
+    describe_unreachable_data,
     find_live_copy,
     list_blocking_users,
     list_kept_copies,
@@ -45,7 +45,7 @@ from consensus.queries.copy_records import (
 )
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.recovery import mention_archive
-from consensus.queries.undo import can_undo, describe_keeping
+from consensus.queries.undo import can_undo, describe_retention
 from consensus.queries.volume_groups import can_have_pool
 from consensus.rights.access import Access
 from consensus.store import lookups
@@ -134,7 +134,7 @@ async def confirm_writer(call: Call, volume: str) -> None:
         await call.services.catch_up.prepare_write()
 
 
-def find_local(call: Call) -> Volume:
+def require_local_volume(call: Call) -> Volume:
     """Return the volume named in the request path. Raises NotFound, or Conflict if its type is not `local`."""
     volume = call.require_row(call.state.volumes, "volume_name", "volume")
     if volume.type != "local":
@@ -171,7 +171,7 @@ def find_snapshot(call: Call, volume: Volume, name: str) -> Volume:
     return snapshot
 
 
-def _refuse_users(call: Call, volume: Volume, node_id: str | None, *, other_way: str = "") -> None:
+def _require_unused(call: Call, volume: Volume, node_id: str | None, *, other_way: str = "") -> None:
     """Raise Conflict if containers that use the volume prevent replacing its data on `node_id`.
 
     `other_way` suggests an alternative, and is appended to the error message.
@@ -193,16 +193,16 @@ def _refuse_users(call: Call, volume: Volume, node_id: str | None, *, other_way:
         raise Conflict(f"volume {name!r} is used by {containers}: scale its apps to 0 first{other_way}")
 
 
-def _refuse_changes(call: Call, volume: Volume, node_id: str) -> None:
+def _require_unchanged(call: Call, volume: Volume, node_id: str) -> None:
     """Raise Conflict if the volume was moved, deleted or mounted while the request was waiting."""
     present = call.state.volumes.get(volume.name)
     if present is None or present.node_id != volume.node_id:
         raise Conflict(f"volume {volume.name!r} was moved or deleted while the request waited: try again")
-    _refuse_users(call, present, node_id)
+    _require_unused(call, present, node_id)
 
 
 @asynccontextmanager
-async def _arriving(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
+async def _incoming_data_scope(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
     try:
         yield
     finally:
@@ -215,7 +215,7 @@ async def _arriving(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
 
 async def usage(call: Call) -> Response:
     """Get the size of the data in a volume."""
-    volume = find_local(call)
+    volume = require_local_volume(call)
     node_id = require_node_id(volume)
     contents = await call.deps.nodes.call(node_id, USAGE, volume.name)
     return Response(
@@ -241,7 +241,7 @@ def read_compression(call: Call) -> Compression:
 
 async def backup(call: Call) -> Stream:
     """Download the data of a volume as a compressed tar archive."""
-    volume = find_local(call)
+    volume = require_local_volume(call)
     compression = read_compression(call)
     pieces = call.deps.volumes.backup(require_node_id(volume), volume.name, compression)
     call.note()
@@ -250,11 +250,11 @@ async def backup(call: Call) -> Stream:
 
 async def restore(call: Call) -> Response:
     """Replace the data of a volume with an archive."""
-    volume = find_local(call)
+    volume = require_local_volume(call)
     node_id = choose_data_node(call, volume, call.query.text("node"))
-    _refuse_users(call, volume, node_id)
+    _require_unused(call, volume, node_id)
     fill = partial(call.deps.volumes.restore, node_id, volume.name, call.pieces)
-    return await _restored(call, volume, node_id, fill, "Volume restored successfully", "the restore of a file")
+    return await _replace_data(call, volume, node_id, fill, "Volume restored successfully", "the restore of a file")
 
 
 async def sync(call: Call) -> Response:
@@ -272,7 +272,7 @@ async def sync(call: Call) -> Response:
         report = await call.deps.folders.sync(volume, call.pieces, dry_run=dry_run)
     else:
         report = await call.deps.volumes.sync(
-            require_node_id(find_local(call)), volume.name, call.pieces, dry_run=dry_run
+            require_node_id(require_local_volume(call)), volume.name, call.pieces, dry_run=dry_run
         )
     if not (dry_run or report.conflicts):
         call.note(f"{len(report.copied)} files copied, {len(report.removed)} removed")
@@ -285,34 +285,36 @@ async def restore_stored(call: Call) -> Response:
     Restoring an archive requires that no container mounts the volume. A dump is loaded by a command in the app, which
     must be running.
     """
-    volume, body = find_local(call), await call.decode_body(RestoreBody)
+    volume, body = require_local_volume(call), await call.decode_body(RestoreBody)
     schedule = find_schedule(call, body.schedule)
     node_id, backup = choose_data_node(call, volume, body.node), body.backup
-    describe_reach = partial(describe_archive_reach, call, volume, schedule.spec, node_id=node_id)
+    describe_reach = partial(describe_newer_wal_archive, call, volume, schedule.spec, node_id=node_id)
     if is_dump(schedule.spec, backup):
         app = require_loader(call, schedule.spec, volume, node_id, backup)
         backup = backup or await choose_backup(call, schedule.spec, node_id)
         reach = await describe_reach(backup)
         title = f"the restore of dump {backup} to volume {short(volume.name)}"
-        async with taking_volume(call, volume.name, node_id, title, activity=Activity.DUMP_LOAD):
+        async with lock_volume(call, volume.name, node_id, title, activity=Activity.DUMP_LOAD):
             loaded = await restore_dump(call, schedule.spec, volume, app, backup, bool(body.require_undo))
-        return _done(call, volume.name, node_id, loaded, _join(f"Dump {backup} restored", loaded.remark, reach))
-    _refuse_users(call, volume, node_id)
+        return _make_data_response(
+            call, volume.name, node_id, loaded, _join_sentences(f"Dump {backup} restored", loaded.remark, reach)
+        )
+    _require_unused(call, volume, node_id)
     backup = backup or await choose_backup(call, schedule.spec, node_id)
     fill = partial(
         call.deps.nodes.call, node_id, RESTORE_STORED, RestoreStoredRequest(schedule.name, backup, volume.name)
     )
     message, cause = f"Volume restored from {backup}", f"the restore of {backup}"
-    return await _restored(call, volume, node_id, fill, message, cause, remark=await describe_reach(backup))
+    return await _replace_data(call, volume, node_id, fill, message, cause, remark=await describe_reach(backup))
 
 
-def _join(*sentences: str) -> str:
+def _join_sentences(*sentences: str) -> str:
     """Join sentences that may lack their full stops. Empty ones are left out."""
     *earlier, last = filter(None, sentences)
     return ". ".join([*(each.removesuffix(".") for each in earlier), last])
 
 
-async def _restored(
+async def _replace_data(
     call: Call,
     volume: Volume,
     node_id: str,
@@ -327,9 +329,9 @@ async def _restored(
     `cause` describes the operation, and is stored in the `Undo` record.
     """
     title = f"{cause} for volume {short(volume.name)}"
-    async with taking_volume(call, volume.name, node_id, title), _arriving(call, node_id, volume.name):
-        _refuse_changes(call, volume, node_id)
-        note, before = describe_absent(call.state, volume), call.state.kept_copies
+    async with lock_volume(call, volume.name, node_id, title), _incoming_data_scope(call, node_id, volume.name):
+        _require_unchanged(call, volume, node_id)
+        note, before = describe_unreachable_data(call.state, volume), call.state.kept_copies
         try:
             done = await fill()
         except VolumeStorageFull as error:
@@ -341,14 +343,16 @@ async def _restored(
             cause = cause if can_undo(call.state) else ""
             await call.propose(BindVolume(volume.name, volume.node_id, node_id, done.engine_name, cause=cause))
     if not note and any(copy.id not in before for copy in list_kept_copies(call.state, volume)):
-        note = f"The previous data is kept {describe_keeping(call.state, volume)}"
-    return _done(call, volume.name, node_id, done, _join(message, note, remark))
+        note = f"The previous data is kept {describe_retention(call.state, volume)}"
+    return _make_data_response(call, volume.name, node_id, done, _join_sentences(message, note, remark))
 
 
 async def reset_volume(call: Call) -> Response:
     """Reset a volume to empty, for when its data is missing or its node is offline. No data is deleted."""
-    volume = find_local(call)
-    message = _join("Volume starts empty.", describe_absent(call.state, volume), mention_archive(call.state, volume))
+    volume = require_local_volume(call)
+    message = _join_sentences(
+        "Volume starts empty.", describe_unreachable_data(call.state, volume), mention_archive(call.state, volume)
+    )
     await call.propose(ResetVolume(volume.name))
     return Response(Message(name=short(volume.name), message=message))
 
@@ -367,12 +371,12 @@ def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
     home = None if volume.node_id is None else nodes.get(volume.node_id)
     if home is None or home.status in (NodeStatus.LOST, NodeStatus.LEFT):
         node_id = requested or _choose_any_node(call, volume)
-        require_place(call.state, volume.namespace, node_id)
+        require_allowed_node(call.state, volume.namespace, node_id)
         return node_id
     if requested is not None and requested != home.id:
         copy = find_live_copy(call.state, volume.name, home.id)
         if copy is not None and copy.status == "missing":
-            require_place(call.state, volume.namespace, requested)
+            require_allowed_node(call.state, volume.namespace, requested)
             return requested
         raise Conflict(f"volume {volume.name!r} is on node {home.id}: move it to node {requested} first")
     return home.id
@@ -392,21 +396,21 @@ def _choose_any_node(call: Call, volume: Volume) -> str:
 
 async def clone(call: Call) -> Response:
     """Copy a volume to a new one on the same node."""
-    source, body = find_local(call), await call.decode_body(CopyBody)
-    return await _copied(call, source, body, snapshot=False)
+    source, body = require_local_volume(call), await call.decode_body(CopyBody)
+    return await _copy_volume(call, source, body, snapshot=False)
 
 
 async def take_snapshot(call: Call) -> Response:
     """Take a snapshot of a volume."""
-    source, body = find_local(call), await call.decode_body(CopyBody)
+    source, body = require_local_volume(call), await call.decode_body(CopyBody)
     if source.snapshot:
         raise Conflict(f"volume {source.name!r} is already a snapshot")
     if BEFORE_UPDATE in body.labels:
         raise InvalidRequest(f"labels: expected keys other than {BEFORE_UPDATE}, which marks automatic snapshots")
-    return await _copied(call, source, body, snapshot=True)
+    return await _copy_volume(call, source, body, snapshot=True)
 
 
-async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool) -> Response:
+async def _copy_volume(call: Call, source: Volume, body: CopyBody, *, snapshot: bool) -> Response:
     node_id = require_node_id(source)
     # The data is copied before the volume's row is created, so compute its key now.
     name = find_or_make_key(map_namespaces(call.state, "volumes"), source.namespace, body.name)
@@ -423,16 +427,18 @@ async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool)
         cloned_from=source.name,
         snapshot=snapshot,
     )
-    async with _arriving(call, node_id, name):
+    async with _incoming_data_scope(call, node_id, name):
         done = await call.deps.nodes.call(node_id, COPY, CopyRequest(source.name, name))
         await call.propose(CreateVolume(volume=copy, engine_name=done.engine_name))
     noun = "Snapshot" if snapshot else "Volume"
-    return _done(call, name, node_id, done, f"{noun} of {short(source.name)} created successfully", status=201)
+    return _make_data_response(
+        call, name, node_id, done, f"{noun} of {short(source.name)} created successfully", status=201
+    )
 
 
 async def list_snapshots(call: Call) -> Response:
     """List the snapshots of a volume, oldest first."""
-    volume, state = find_local(call), call.state
+    volume, state = require_local_volume(call), call.state
     users = users_by_volume(state)
     snapshots = [
         state.volumes[key] for key in state.find(lookups.VOLUMES_BY_SOURCE, volume.name) if state.volumes[key].snapshot
@@ -443,10 +449,10 @@ async def list_snapshots(call: Call) -> Response:
 
 async def roll_back(call: Call) -> Response:
     """Restore a volume to one of its snapshots."""
-    volume, body = find_local(call), await call.decode_body(RollbackBody)
+    volume, body = require_local_volume(call), await call.decode_body(RollbackBody)
     snapshot = find_snapshot(call, volume, body.snapshot)
     node_id = require_node_id(volume)
-    _refuse_users(call, volume, node_id)
+    _require_unused(call, volume, node_id)
     fill = partial(call.deps.nodes.call, node_id, COPY, CopyRequest(snapshot.name, volume.name))
     if snapshot.node_id != node_id:
         if not records_copies(call.state):
@@ -455,7 +461,7 @@ async def roll_back(call: Call) -> Response:
             call.deps.nodes.call, node_id, FETCH, FetchRequest(volume.name, require_node_id(snapshot), snapshot.name)
         )
     target = f"snapshot {short(snapshot.name)}"
-    return await _restored(call, volume, node_id, fill, f"Volume restored to {target}", f"the rollback to {target}")
+    return await _replace_data(call, volume, node_id, fill, f"Volume restored to {target}", f"the rollback to {target}")
 
 
 async def move(call: Call) -> Response:
@@ -464,23 +470,23 @@ async def move(call: Call) -> Response:
     A volume in the storage pool moves while its apps run, together with the volumes that are mounted with it, and the
     move continues if the request ends. Any other volume must not be mounted by a container.
     """
-    volume, body = find_local(call), await call.decode_body(MoveBody)
+    volume, body = require_local_volume(call), await call.decode_body(MoveBody)
     source = require_node_id(volume)
     node = call.state.nodes.get(body.node)
     if node is None or node.status is not NodeStatus.READY:
         raise InvalidRequest(f"node: expected a node that is ready, got {body.node!r}")
     if node.id == source:
         raise Conflict(f"volume {volume.name!r} is already on node {source}")
-    require_place(call.state, volume.namespace, node.id)
+    require_allowed_node(call.state, volume.namespace, node.id)
     if needs_handover(call.state, volume, node.id):
         return await _move_in_use(call, volume, node.id)
-    _refuse_users(call, volume, node.id, other_way=suggest_pool(call.state, volume))
+    _require_unused(call, volume, node.id, other_way=suggest_pool(call.state, volume))
     title = f"the move of volume {short(volume.name)}"
-    async with taking_volume(call, volume.name, node.id, title), _arriving(call, node.id, volume.name):
-        _refuse_changes(call, volume, node.id)
+    async with lock_volume(call, volume.name, node.id, title), _incoming_data_scope(call, node.id, volume.name):
+        _require_unchanged(call, volume, node.id)
         done = await call.deps.nodes.call(node.id, FETCH, FetchRequest(volume.name, source))
         await call.propose(BindVolume(volume.name, source, node.id, done.engine_name, moved=bool(done.engine_name)))
-    return _done(
+    return _make_data_response(
         call,
         volume.name,
         node.id,
@@ -499,10 +505,10 @@ async def _move_in_use(call: Call, volume: Volume, node_id: str) -> Response:
         # The move has succeeded anyway.
         contents, message = VolumeContents(0, 0), f"{message}. Its size is unknown: {error}"
     warnings = warn_of_move(call.state, [volume.name, *others], volume.node_id, node_id)
-    return _done(call, volume.name, node_id, contents, message, warnings=warnings)
+    return _make_data_response(call, volume.name, node_id, contents, message, warnings=warnings)
 
 
-def _done(
+def _make_data_response(
     call: Call,
     name: str,
     node_id: str,

@@ -16,15 +16,15 @@ from api.http.parameter import Parameter
 from api.http.responses import Response, Stream
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_data import confirm_writer, find_local, require_node_id
+from api.routes.volume_data import confirm_writer, require_local_volume, require_node_id
 from consensus.encoding.timestamp import format_utc
 from consensus.model.volume import Volume
 from consensus.rights.access import Access
 from runtime.volumes.browsing import FileEntry, split_path
 from runtime.volumes.gateway import LIST_FILES, FileRequest
 
-_BYTES = "application/octet-stream"
-_LAST_S = 253402300799.0
+_OCTET_STREAM = "application/octet-stream"
+_MAX_TIMESTAMP_S = 253402300799.0
 """The latest timestamp that is shown, the end of the year 9999. Containers can set arbitrary file times."""
 
 
@@ -65,7 +65,7 @@ class UploadedFile(Struct, frozen=True, kw_only=True):
 
 
 def format_file_time(unix_s: float) -> str:
-    return format_utc(min(max(unix_s, 0.0), _LAST_S))
+    return format_utc(min(max(unix_s, 0.0), _MAX_TIMESTAMP_S))
 
 
 def _describe(entry: FileEntry) -> VolumeFile:
@@ -85,33 +85,35 @@ def _read_path(call: Call, parameter: str = "path") -> str:
 
 async def list_volume_files(call: Call) -> Response:
     """List a directory of a volume or a snapshot."""
-    volume, path = find_local(call), _read_path(call, "directory")
+    volume, path = require_local_volume(call), _read_path(call, "directory")
     found = await call.deps.nodes.call(require_node_id(volume), LIST_FILES, FileRequest(volume.name, path))
     return Response(VolumeDirectory(path=path, files=list(map(_describe, found.entries)), total=found.total))
 
 
 async def download_volume_file(call: Call) -> Stream:
     """Download a file from a volume or a snapshot."""
-    volume, path = find_local(call), _read_path(call)
+    volume, path = require_local_volume(call), _read_path(call)
     pieces = call.deps.volumes.read_file(require_node_id(volume), volume.name, path)
     call.note(f"read {path}")
-    return Stream(Archive(pieces, call.services.closing), _BYTES)
+    return Stream(Archive(pieces, call.services.closing), _OCTET_STREAM)
 
 
 async def upload_volume_file(call: Call) -> Response:
     """Create or replace a file in a volume, which may be in use. The body is the file's contents."""
     await confirm_writer(call, call.path["volume_name"])
-    volume, path = find_local(call), _read_path(call)
+    volume, path = require_local_volume(call), _read_path(call)
     if volume.snapshot:
         raise Conflict(f"volume {volume.name!r} is a snapshot, whose files do not change")
-    request = FileRequest(volume.name, path, call.query.text("version") or "", _is_mounted_alone(call, volume, path))
+    request = FileRequest(
+        volume.name, path, call.query.text("version") or "", _is_single_file_mount(call, volume, path)
+    )
     done = await call.deps.volumes.write_file(require_node_id(volume), request, call.pieces)
     call.note(f"wrote {path}")
     message = f"{path} was replaced; {done.remark}" if done.remark else f"{path} was created"
     return Response(UploadedFile(file=_describe(done.entry), message=message))
 
 
-def _is_mounted_alone(call: Call, volume: Volume, path: str) -> bool:
+def _is_single_file_mount(call: Call, volume: Volume, path: str) -> bool:
     tasks = map(call.state.tasks.get, call.read_context.volume_users.get(volume.name, ()))
     mounts = (mount for task in tasks if task is not None for mount in call.state.resolve_spec(task).all_volumes)
     return any(each.name == volume.name and split_path(each.sub_path or "") == split_path(path) for each in mounts)
@@ -141,7 +143,7 @@ ROUTES = (
         handler=download_volume_file,
         owner=_VOLUME,
         parameters=(_PATH,),
-        media_type=_BYTES,
+        media_type=_OCTET_STREAM,
         batchable=False,
     ),
     Route(

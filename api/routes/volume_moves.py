@@ -14,7 +14,7 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.volume_copies import authorise_companions
 from consensus.commands import BeginHandover, CancelHandover
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import list_active_users, records_copies
 from consensus.queries.volume_groups import can_have_pool, find_companions, find_group, is_in_pool, list_with_data
@@ -45,7 +45,7 @@ def suggest_pool(state: State, volume: Volume) -> str:
     """
     names = _list_unpooled(state, volume) if records_copies(state) and not volume.snapshot else []
     commands = [
-        f"`hivemind volume update {in_command(name, state.volumes[name].namespace)} --pooled`" for name in names
+        f"`hivemind volume update {format_for_command(name, state.volumes[name].namespace)} --pooled`" for name in names
     ]
     return f", or let it move while they run, after {' and '.join(commands)}" if commands else ""
 
@@ -79,7 +79,7 @@ async def hand_over(call: Call, volume: Volume, to: str) -> list[str]:
         setback = None if group is None else group.setback
         problem = "the move has ended, or the volume was deleted" if setback is None else setback.problem
         raise Conflict(f"volume {name!r} was not moved to node {to}: {problem}")
-    command = f"hivemind volume info {in_command(volume.name, volume.namespace)}"
+    command = f"hivemind volume info {format_for_command(volume.name, volume.namespace)}"
     raise Unavailable(f"this node is stopping; the move of volume {name!r} continues: see `{command}`")
 
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.dispatch.call import Call
-from api.dispatch.turns import taking_volume
+from api.dispatch.turns import lock_volume
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.archive_reach import describe_archive_reach
-from api.routes.earlier_backups import warn_of_earlier_backups
+from api.routes.archive_reach import describe_newer_wal_archive
+from api.routes.earlier_backups import warn_about_earlier_backups
 from api.routes.stored_dumps import choose_backup, is_dump
-from api.routes.volume_data import choose_data_node, find_local, find_schedule, find_snapshot, require_node_id
+from api.routes.volume_data import choose_data_node, find_schedule, find_snapshot, require_local_volume, require_node_id
 from consensus.commands import DeleteKeptCopy, UndoVolume
 from consensus.encoding.timestamp import format_utc
 from consensus.model.copy_record import KeptCopy
@@ -22,15 +22,21 @@ from consensus.model.namespace import short
 from consensus.model.operation import Step
 from consensus.model.quantity import duration_text, size_text
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import describe_absent, find_live_copy, is_away, list_active_users, records_copies
+from consensus.queries.copy_records import (
+    describe_unreachable_data,
+    find_live_copy,
+    is_lost_or_removed,
+    list_active_users,
+    records_copies,
+)
 from consensus.queries.recovery import mention_archive
-from consensus.queries.undo import can_undo, describe_keeping, find_undo, get_undo_s
+from consensus.queries.undo import can_undo, describe_retention, find_undo, get_undo_s
 from consensus.rights.access import Access
 from runtime.volumes.backups.names import parse_name
-from runtime.volumes.gateway import KEEP_LACK, UNDO_SYNC, UndoSyncRequest
+from runtime.volumes.gateway import EXPLAIN_NO_UNDO_COPY, UNDO_SYNC, UndoSyncRequest
 from runtime.volumes.results import VolumeUnreachable
 
-_ORDERS = ("restore", "rollback", "reset", "undo")
+_OPERATIONS = ("restore", "rollback", "reset", "undo")
 
 
 class UndoBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -89,9 +95,9 @@ async def preview_replacement(call: Call) -> Response:
 
     Nothing is changed.
     """
-    volume, order = find_local(call), call.query.text("by") or "restore"
-    if order not in _ORDERS:
-        raise InvalidRequest(f"parameter 'by': expected one of {', '.join(_ORDERS)}, got {order[:20]!r}")
+    volume, order = require_local_volume(call), call.query.text("by") or "restore"
+    if order not in _OPERATIONS:
+        raise InvalidRequest(f"parameter 'by': expected one of {', '.join(_OPERATIONS)}, got {order[:20]!r}")
     source, state, sentences = await _find_source(call, volume, order), call.state, []
     copy = find_live_copy(state, volume.name, volume.node_id)
     has_data = volume.node_id is not None and (copy is None or copy.status == "present")
@@ -103,13 +109,13 @@ async def preview_replacement(call: Call) -> Response:
     if source is not None:
         age = duration_text(max(1.0, call.now_s - source.at_s))
         sentences.append(f"{source.title} is from {format_utc(source.at_s)[:16].replace('T', ' ')} UTC, {age} ago.")
-    if absent := describe_absent(state, volume):
+    if absent := describe_unreachable_data(state, volume):
         sentences.append(absent)
     elif has_data and order != "reset":
         lost = "all of its files" if source is None else "everything written since"
         if source is not None and source.is_partial:
             lost = "later changes to these files, and the files that were added with them; all others stay"
-        kept = f"cannot be kept: {lack}" if lack else f"is kept {describe_keeping(state, volume)}"
+        kept = f"cannot be kept: {lack}" if lack else f"is kept {describe_retention(state, volume)}"
         sentences += [f"Volume {short(volume.name)} loses {lost}.", f"Its current data {kept}."]
         sentences += [source.remark] if source is not None and source.remark else []
     if source is not None:
@@ -148,17 +154,21 @@ async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None
     backup = call.query.text("backup") or await choose_backup(call, spec, node_id)
     if (name := parse_name(backup)) is None:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {backup[:200]!r}")
-    reach = await describe_archive_reach(call, volume, spec, backup, node_id)
+    reach = await describe_newer_wal_archive(call, volume, spec, backup, node_id)
     if not call.query.text("backup") and not (name.line and name.line == volume.restored_line):
         # Size alone does not reveal a backup of an empty volume: a new database is as large as one with a few rows.
-        others = await warn_of_earlier_backups(call, find_schedule(call, schedule), unless_like=name)
+        others = await warn_about_earlier_backups(call, find_schedule(call, schedule), unless_like=name)
         reach = f"{reach} Note that {others}.".lstrip() if others else reach
     if not is_dump(spec, backup):
         return _Source(backup, "The backup", name.began_s, reach=reach)
     lack = ""
     if node_id == volume.node_id and (copy_now := find_live_copy(call.state, volume.name, node_id)):
         try:
-            lack = await call.deps.nodes.call(node_id, KEEP_LACK, volume.name) if copy_now.status == "present" else ""
+            lack = (
+                await call.deps.nodes.call(node_id, EXPLAIN_NO_UNDO_COPY, volume.name)
+                if copy_now.status == "present"
+                else ""
+            )
         except VolumeUnreachable as error:
             lack = str(error) if can_undo(call.state) else "not all nodes are upgraded yet"
     return _Source(
@@ -189,12 +199,10 @@ async def undo_volume(call: Call) -> Response:
     The volume's apps restart with the previous data. The current data is retained as well, so a second undo returns to
     it.
     """
-    volume = find_local(call)
+    volume = require_local_volume(call)
     body = await call.decode_body(UndoBody) if await call.has_body() else UndoBody()
     copy, apps = _require_undo(call, volume, body.kept_copy), _list_apps(call, volume)
-    async with taking_volume(
-        call, volume.name, copy.node_id, f"the undo of volume {short(volume.name)}", step=Step.UNDO
-    ):
+    async with lock_volume(call, volume.name, copy.node_id, f"the undo of volume {short(volume.name)}", step=Step.UNDO):
         if copy.is_partial:
             await _revert_files(call, volume, copy)
         else:
@@ -206,7 +214,7 @@ async def undo_volume(call: Call) -> Response:
 
 async def _revert_files(call: Call, volume: Volume, copy: KeptCopy) -> None:
     if call.begin_external_step("the undo of a deploy outside the storage pool"):
-        if is_away(call.state, copy.node_id):
+        if is_lost_or_removed(call.state, copy.node_id):
             raise Conflict(f"the earlier files are on node {copy.node_id}, which is offline")
         request = UndoSyncRequest(volume.name, copy.node_id, copy.engine_name)
         await call.deps.nodes.call(require_node_id(volume), UNDO_SYNC, request)

@@ -12,7 +12,7 @@ from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import Noun, ReadContext
+from api.resources.noun import ReadContext, ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.volume_copies import Copies, FailoverMode, VolumeChanged, read_policy
@@ -24,7 +24,7 @@ from consensus.log.features import FIELDS_SINCE, GUARDED_SERVERS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.quantity import Duration, Memory
 from consensus.model.volume import ServerAccess, Volume
-from consensus.queries.copy_records import describe_absent
+from consensus.queries.copy_records import describe_unreachable_data
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.volume_groups import make_default_policy
 from consensus.rights.access import Access
@@ -86,7 +86,7 @@ def _make_item(context: ReadContext, key: str) -> VolumeItem:
     return replace(item, replication=replace(replication, copies=copies), message=item.message or _MAYBE_FENCED)
 
 
-VOLUME = Noun(
+VOLUME = ResourceType(
     name="Volume",
     plural="volumes",
     permission="volumes:read",
@@ -148,7 +148,7 @@ async def delete_by_path(call: Call) -> Response:
 
 async def _delete(call: Call, name: str, *, force: bool) -> Response:
     volume, message = call.state.volumes.get(name), "Volume deleted successfully"
-    note = "" if volume is None else describe_absent(call.state, volume)
+    note = "" if volume is None else describe_unreachable_data(call.state, volume)
     await call.propose(DeleteVolume(name=name, force=force), about=("volumes", name))
     return Response(Message(name=short(name), message=f"{message}. {note}" if note else message))
 
@@ -187,4 +187,4 @@ ROUTES = (
         answer=Message,
     ),
 )
-NOUNS = (VOLUME,)
+RESOURCE_TYPES = (VOLUME,)

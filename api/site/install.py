@@ -20,7 +20,7 @@ from runtime.user_urls import Network
 SCRIPT = "/install"
 PROGRAM = "/install/program"
 PROGRESS = "/install/progress"
-_MOST_CHARACTERS = 2000
+_MAX_PROGRESS_TEXT_CHARACTERS = 2000
 _HOST = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?")
 """The allowed values of the Host header, which is inserted into a quoted string in the shell script."""
 _NONCE = re.compile(r"[0-9a-f]{32,64}")
@@ -68,8 +68,8 @@ async def record_progress(deps: Deps, request: Request, trusted_proxies: Sequenc
     stage, text, proof = (query.text(name) or "" for name in ("stage", "text", "proof"))
     if stage not in STAGES:
         raise InvalidRequest(f"stage: expected one of {', '.join(STAGES)}")
-    if len(text) > _MOST_CHARACTERS:
-        raise InvalidRequest(f"text: expected at most {_MOST_CHARACTERS} characters")
+    if len(text) > _MAX_PROGRESS_TEXT_CHARACTERS:
+        raise InvalidRequest(f"text: expected at most {_MAX_PROGRESS_TEXT_CHARACTERS} characters")
     machine = find_reporting_machine(deps.replica.state, stage=stage, text=text, proof=proof)
     if machine is None:
         raise PermissionDenied("proof: expected a keyed hash by the join token of a cloud machine")

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 import trio
 
 from api.admission.pipeline_runs import authorise_request
-from api.auth.authenticator import basic
+from api.auth.authenticator import parse_basic
 from api.auth.identity import Identity
 from api.dispatch.dispatcher import Caller, Dispatcher
 from api.http.errors import ApiError, RequestTimeout, translate
@@ -19,17 +19,17 @@ from api.http.request import Request
 from api.http.responses import Reply
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
-from runtime.registry.messages import TOKEN_USER, RegistryAnswer, RegistryCaller, RegistryRequest, refusal
+from runtime.registry.messages import TOKEN_USER, RegistryCaller, RegistryRequest, RegistryResponse, error_response
 
-PUSH = Need(Access.OPERATE, "apps:create")
-PULL = Need(Access.VIEW, "apps:read")
+PUSH = RequiredPermission(Access.OPERATE, "apps:create")
+PULL = RequiredPermission(Access.VIEW, "apps:read")
 BODY_IDLE_S = 300.0
 """The idle timeout for a blob upload. It matches that of the node's loopback registry."""
 
 
-def is_registry(path: str) -> bool:
+def is_registry_path(path: str) -> bool:
     return path == "/v2" or path.startswith("/v2/")
 
 
@@ -38,16 +38,20 @@ async def respond(dispatcher: Dispatcher, request: Request, caller: Caller) -> R
     try:
         query = request.parse_query().values
     except ApiError as error:
-        found = _make_refusal(error)
+        found = _make_error_response(error)
     else:
         asked = RegistryRequest(
-            method=request.method, path=request.path, query=query, headers=request.headers, body=_Body(request.body)
+            method=request.method,
+            path=request.path,
+            query=query,
+            headers=request.headers,
+            body=_IdleTimeoutBody(request.body),
         )
         found = await serve(dispatcher, asked, caller)
     return Reply(found.status, found.headers, found.body)
 
 
-class _Body(AsyncIterator[bytes]):
+class _IdleTimeoutBody(AsyncIterator[bytes]):
     """A request body that raises RequestTimeout after `BODY_IDLE_S` without data.
 
     The client may have disappeared without closing the connection.
@@ -62,17 +66,17 @@ class _Body(AsyncIterator[bytes]):
         raise RequestTimeout(f"the request's body did not continue for {BODY_IDLE_S:g} s")
 
 
-async def serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryAnswer:
+async def serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryResponse:
     """Authenticate and serve a registry request. Errors are returned as registry error responses."""
     try:
         return await _authenticate_and_serve(dispatcher, request, caller)
     except (ApiError, Exception) as error:
-        return _make_refusal(translate(error))
+        return _make_error_response(translate(error))
 
 
-async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryAnswer:
+async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryResponse:
     registry = dispatcher.services.deps.registry
-    dispatcher.require_fit()
+    dispatcher.require_usable_state()
     is_manifest_push = request.method == "PUT" and "/manifests/" in request.path
     if is_manifest_push:
         await dispatcher.services.catch_up.prepare_write()
@@ -98,7 +102,7 @@ def _convert_token_login(authorization: str | None) -> str | None:
 
     Raises AuthenticationFailed.
     """
-    given = basic(authorization)
+    given = parse_basic(authorization)
     return f"Bearer {given[1]}" if given is not None and given[0] == TOKEN_USER else authorization
 
 
@@ -114,9 +118,9 @@ def _make_caller(identity: Identity, address: str, request: RegistryRequest, sta
     return RegistryCaller(identity.reach(PULL).holds, identity.reach(PUSH).holds, origin)
 
 
-def _make_refusal(error: ApiError) -> RegistryAnswer:
-    answer = refusal(error.status, "UNAUTHORIZED" if error.status == 401 else "DENIED", error.message)
+def _make_error_response(error: ApiError) -> RegistryResponse:
+    answer = error_response(error.status, "UNAUTHORIZED" if error.status == 401 else "DENIED", error.message)
     challenge = {"WWW-Authenticate": 'Basic realm="hivemind"'} if error.status == 401 else {}
-    return RegistryAnswer(
+    return RegistryResponse(
         status=error.status, headers={**answer.headers, **error.headers, **challenge}, body=answer.body
     )

@@ -17,7 +17,7 @@ from api.http.request import Request
 from api.http.responses import Reply, make_reply
 from api.resources import etags
 
-_POLICY = (
+_CONTENT_SECURITY_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 )
@@ -25,7 +25,7 @@ _POLICY = (
 _BASE = b'<base href="./">'
 
 
-_compressed = lru_cache(512)(compression.compress_now)
+_compressed = lru_cache(512)(compression.compress_sync)
 """Cached compression, because the same files are served repeatedly."""
 
 
@@ -55,14 +55,14 @@ def _make_policy(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
     `members` returns the origins of all nodes. A single-page app fails over to these when its own node goes down.
     """
     if not (file.app or file.framed):
-        return _POLICY
+        return _CONTENT_SECURITY_POLICY
     nodes = ("'self'", *members())
     if file.framed:
         changed = {"style-src": "'self' 'unsafe-inline'", "frame-ancestors": " ".join(nodes)}
     else:
         sockets = (node.replace("http", "ws", 1) for node in nodes if node != "'self'")
         changed = {"connect-src": " ".join((*nodes, *sockets)), "frame-src": " ".join(nodes), "base-uri": "'self'"}
-    parts = dict(part.split(" ", 1) for part in _POLICY.split("; "))
+    parts = dict(part.split(" ", 1) for part in _CONTENT_SECURITY_POLICY.split("; "))
     return "; ".join(f"{name} {values}" for name, values in {**parts, **changed}.items())
 
 
@@ -106,7 +106,7 @@ def respond(
     }
     if etags.matches(request.headers.get("if-none-match"), tag):
         return Reply(304, headers, b"")
-    if len(body) >= compression.LEAST_BYTES and file.content_type.startswith(("text/", "image/svg")):
+    if len(body) >= compression.MIN_BYTES and file.content_type.startswith(("text/", "image/svg")):
         headers["Vary"] = "Accept-Encoding"
         coding = compression.choose(request.headers.get("accept-encoding"))
         if coding is not None:

@@ -11,7 +11,7 @@ from api.specs import image_pins
 from api.specs.anonymous_data import warn_of_loss, warn_of_strategy
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
-from api.specs.identical_images import keep_identical
+from api.specs.identical_images import keep_digests_if_identical
 from api.specs.image_pins import Pins
 from api.specs.kept_images import RunningImages, changes_only_routes, is_from_catalog
 from consensus.commands import CreateDeployment
@@ -45,7 +45,7 @@ async def pin_images(call: Call, spec: AppSpec, before: AppSpec | None, *, pulls
     tags = [tag for tag in image_pins.list_unresolved_images(spec, spec.update_strategy) if tag not in kept]
     pins = await image_pins.resolve(call, tags, spec.namespace, before)
     pinned = running.pin(spec, pins.resolved | kept, retries=pulls)
-    spec = pinned if before is None else await keep_identical(call, spec, pinned, before)
+    spec = pinned if before is None else await keep_digests_if_identical(call, spec, pinned, before)
     return spec, image_pins.share_digests(Pins(pins.resolved, [*pins.warnings, *warnings, *running.warnings]), spec)
 
 
@@ -56,13 +56,13 @@ async def update(call: Call, name: str, spec: AppSpec, before: AppSpec | None, *
     strategy = pins.pin_strategy(None, spec.update_strategy)
     command = CreateDeployment(app=name, change=Change(spec=spec), strategy=strategy, execute=True)
     state = call.state
-    recorded = await record(call, command)
+    recorded = await record_deployment(call, command)
     warnings = list_update_warnings(call, recorded, pins, spec.update_strategy)
     warnings += [*list_engine_warnings(call, spec), *await warn_of_loss(call, state, [spec])]
     return Update(recorded.deployment_id, warnings)
 
 
-async def record(call: Call, command: CreateDeployment) -> Recorded:
+async def record_deployment(call: Call, command: CreateDeployment) -> Recorded:
     outcome = await call.propose(command)
     if not isinstance(outcome, Recorded):
         raise InternalError(f"unexpected outcome of a deployment: {type(outcome).__name__}")

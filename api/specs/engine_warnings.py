@@ -8,7 +8,7 @@ from api.dispatch.call import Call
 from api.specs.port_warnings import warn_of_host_mode
 from api.views.guard_warnings import warn_of_placement
 from consensus.model.app_spec import AppSpec
-from consensus.model.engine_support import PROCESS, process_ignores
+from consensus.model.engine_support import PROCESS, list_ignored_by_process_engine
 from consensus.model.namespace import short
 from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.published_port import PublishedPort
@@ -62,7 +62,7 @@ def warn_of_ignored_settings(call: Call, specs: Iterable[WorkloadSpec]) -> list[
     nodes = [node for node in call.state.nodes.values() if node.status is not NodeStatus.LEFT]
     warnings = []
     if any(node.facts.engine == PROCESS for node in nodes):
-        names = dict.fromkeys(name for spec in specs for name in process_ignores(spec))
+        names = dict.fromkeys(name for spec in specs for name in list_ignored_by_process_engine(spec))
         warnings += [f"{name} has no effect on nodes with the process engine" for name in names]
     unlimited = any(node.condition(ConditionKind.NO_MEMORY_LIMITS) for node in nodes if node.conditions)
     resources = [spec.resources for spec in specs]

@@ -12,11 +12,11 @@ from api.deps import CompareImages
 from api.dispatch.call import Call
 from api.specs.image_pins import Pins, W, list_unresolved_images, unpin
 from consensus.apply.naming import as_written
-from consensus.apply.rollout import alike
+from consensus.apply.rollout import are_replicas_compatible
 from consensus.model.anonymous_volume import upgraded
 from consensus.model.app_spec import AppSpec
 from consensus.model.architecture import architecture
-from consensus.model.image_pin import map_tags
+from consensus.model.image_pin import digests_by_image
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 
@@ -39,13 +39,13 @@ async def is_identical(compare: CompareImages, state: State, stored: AppSpec, ta
     return old == new or await compare(tag, stored.namespace, old, new, list_architectures(state, stored))
 
 
-async def keep_identical(call: Call, requested: W, pinned: W, stored: WorkloadSpec) -> W:
+async def keep_digests_if_identical(call: Call, requested: W, pinned: W, stored: WorkloadSpec) -> W:
     """Keep the digests of `stored` if every moved tag still resolves to an identical image.
 
     In that case, return `requested` with the stored digests. Otherwise return `pinned`, which is `requested` with its
     tags resolved. A digest that the request specifies explicitly is never replaced.
     """
-    state, running, found = call.state, map_tags(stored), map_tags(pinned)
+    state, running, found = call.state, digests_by_image(stored), digests_by_image(pinned)
     tags = list_unresolved_images(requested)
     moved = {tag: running[tag] for tag in tags if tag in running and found[tag].digest not in ("", running[tag].digest)}
     if not moved or not all(old.digest for old in moved.values()):
@@ -62,4 +62,4 @@ def _keeps_replicas(state: State, stored: WorkloadSpec, requested: WorkloadSpec)
     if not (isinstance(stored, AppSpec) and isinstance(requested, AppSpec)):
         return False
     before, after = (replace(upgraded(unpin(spec)), name="") for spec in (as_written(state, stored), requested))
-    return alike(state, before, after)
+    return are_replicas_compatible(state, before, after)

@@ -24,7 +24,7 @@ from api.specs.side_by_side import run_for_each
 from consensus.log.features import FIELDS_SINCE
 from consensus.model.app_spec import AppSpec
 from consensus.model.image import ImageFound, lacks_digest, with_digest
-from consensus.model.image_pin import images_without_digest, map_tags, with_digests
+from consensus.model.image_pin import digests_by_image, images_without_digest, with_digests
 from consensus.model.job import JobSpec
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Strategy
@@ -43,7 +43,7 @@ class Pins(Struct, frozen=True):
 
     def pin_spec(self, spec: W) -> W:
         """Return `spec` with the images of all its containers pinned to their resolved digests."""
-        return with_digest(spec, self.resolved).with_sides(lambda side: with_digest(side, self.resolved))
+        return with_digest(spec, self.resolved).map_side_containers(lambda side: with_digest(side, self.resolved))
 
     def pin_strategy(self, given: Strategy | None, default: Strategy | None = None) -> Strategy | None:
         """Return the update strategy (`given`, or else `default`) with its images pinned to digests.
@@ -59,7 +59,7 @@ class Pins(Struct, frozen=True):
 def unpin(spec: W) -> W:
     """Return `spec` without the digests of images."""
     spec = replace(spec, image_digest="", image_architectures=[])
-    return spec.with_sides(lambda side: replace(side, image_digest="", image_architectures=[]))
+    return spec.map_side_containers(lambda side: replace(side, image_digest="", image_architectures=[]))
 
 
 def share_digests(pins: Pins, spec: WorkloadSpec) -> Pins:
@@ -67,7 +67,7 @@ def share_digests(pins: Pins, spec: WorkloadSpec) -> Pins:
 
     A migration hook must run the same version as its app.
     """
-    own = {tag: found for tag, found in map_tags(spec).items() if found.digest}
+    own = {tag: found for tag, found in digests_by_image(spec).items() if found.digest}
     return replace(pins, resolved=pins.resolved | own)
 
 
@@ -79,7 +79,9 @@ def drop_stale_digests(spec: W, before: WorkloadSpec | None) -> W:
     if before is None:
         return spec
     sides = {side.name: side for side in before.side_containers}
-    return _drop_stale_digest(spec, before).with_sides(lambda side: _drop_stale_digest(side, sides.get(side.name)))
+    return _drop_stale_digest(spec, before).map_side_containers(
+        lambda side: _drop_stale_digest(side, sides.get(side.name))
+    )
 
 
 def _drop_stale_digest(one: C, before: WorkloadSpec | SideContainer | None) -> C:

@@ -17,8 +17,8 @@ from consensus.model.anonymous_volume import upgraded
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.image import ImageFound
-from consensus.model.image_pin import map_tags
-from consensus.model.namespace import in_command, short
+from consensus.model.image_pin import digests_by_image
+from consensus.model.namespace import format_for_command, short
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.image_updates import list_rolled_back
 from consensus.queries.namespaces import map_namespaces
@@ -56,7 +56,7 @@ class RunningImages:
         self._own: dict[str, dict[str, ImageFound]] = {}
         self._rolled_back: set[str] = set()
         for spec in stored:
-            self._own[short(spec.name)] = map_tags(spec)
+            self._own[short(spec.name)] = digests_by_image(spec)
             self._rolled_back.update(list_rolled_back(state, spec.name))
         self._pairs = [pair for tags in self._own.values() for pair in tags.items()]
         # The last entry for a tag wins, so sort rolled-back digests first. A completed migration keeps a digest that
@@ -80,7 +80,7 @@ class RunningImages:
     def is_rolled_back(self, found: ImageFound) -> bool:
         return found.digest in self._rolled_back
 
-    def list_moved(self, resolved: Mapping[str, ImageFound]) -> list[str]:
+    def list_moved_tags(self, resolved: Mapping[str, ImageFound]) -> list[str]:
         """Return the tags for which `resolved` has a new digest that was not rolled back."""
         new = {tag: found.digest for tag, found in resolved.items() if not self.is_rolled_back(found)}
         return sorted({tag for tag, old in self._pairs if tag in new and old.digest not in ("", new[tag])})
@@ -106,5 +106,5 @@ class RunningImages:
 
 def _advise_retry(spec: WorkloadSpec, tag: str) -> str:
     if isinstance(spec, AppSpec) and tag == spec.image:
-        return f"run `hivemind app update {in_command(spec.name, spec.namespace)} --image {tag}`"
+        return f"run `hivemind app update {format_for_command(spec.name, spec.namespace)} --image {tag}`"
     return "add the digest to the image's name"

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
-from consensus.model.volume_group import LEAST_NODES_TO_FENCE, SYNC_INTERVAL_S
+from consensus.model.volume_group import MIN_NODES_TO_FENCE, SYNC_INTERVAL_S
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.architectures import find_architecture, has_database, is_foreign
+from consensus.queries.architectures import find_architecture, has_database, has_different_architecture
 from consensus.queries.copy_records import is_member, list_active_users
 from consensus.queries.durable_responses import is_synchronous
 from consensus.queries.volume_groups import (
@@ -25,7 +25,7 @@ from consensus.queries.volume_groups import (
 )
 from consensus.store.state import State
 
-_BY_HAND = "so a replica takes over only with `hivemind volume promote`"
+_MANUAL_FAILOVER_HINT = "so a replica takes over only with `hivemind volume promote`"
 
 
 def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[str]:
@@ -69,7 +69,7 @@ def warn_of_size(state: State, name: str) -> list[str]:
         return []
     return [
         "size: outside the storage pool, the limit is enforced only on a file system with project quotas;"
-        f" `hivemind volume update {in_command(name, volume.namespace)} --pooled` moves the volume into the pool"
+        f" `hivemind volume update {format_for_command(name, volume.namespace)} --pooled` moves the volume into the pool"
     ]
 
 
@@ -111,7 +111,7 @@ def _warn_of_architecture(
     others = [each for each in state.nodes if each != volume.node_id and can_have_pool(state, each)]
     if (
         others
-        and all(is_foreign(state, volume.node_id, each) for each in others)
+        and all(has_different_architecture(state, volume.node_id, each) for each in others)
         and has_database(state, volumes, specs)
     ):
         yield (
@@ -121,11 +121,11 @@ def _warn_of_architecture(
 
 
 def _warn_of_manual_failover(state: State, specs: Sequence[WorkloadSpec]) -> Iterator[str]:
-    if sum(is_member(state, node_id) for node_id in state.nodes) < LEAST_NODES_TO_FENCE:
-        yield f"failover: the cluster has fewer than {LEAST_NODES_TO_FENCE} nodes, {_BY_HAND}"
+    if sum(is_member(state, node_id) for node_id in state.nodes) < MIN_NODES_TO_FENCE:
+        yield f"failover: the cluster has fewer than {MIN_NODES_TO_FENCE} nodes, {_MANUAL_FAILOVER_HINT}"
     for name, reason in sorted({(short(spec.name), explain_unfenceable(spec)) for spec in specs}):
         if reason:
-            yield f"failover: {name} {reason} and cannot be fenced, {_BY_HAND}"
+            yield f"failover: {name} {reason} and cannot be fenced, {_MANUAL_FAILOVER_HINT}"
 
 
 def _warn_of_restart(state: State, volume: Volume, affected: Collection[str]) -> Iterator[str]:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
-from consensus.model.node import NodeStatus, name_nodes
+from consensus.model.node import NodeStatus, format_node_ids
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 
@@ -29,4 +29,4 @@ def warn_of_host_mode(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[s
         if spec.network_mode == "host":
             yield f"{name} sees clients' addresses only at its container ports, because it has network_mode host"
         elif bare := [node.id for node in nodes if not node.filters_packets]:
-            yield f"{name} does not see clients' addresses on {name_nodes(bare)}: the overlay is off there"
+            yield f"{name} does not see clients' addresses on {format_node_ids(bare)}: the overlay is off there"

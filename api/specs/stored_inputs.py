@@ -13,31 +13,31 @@ from api.auth.identity import InputLimit
 from api.dispatch.call import Call
 from consensus.log.features import INPUT_AUTHORS
 from consensus.model.namespace import short
-from consensus.model.ownership import AuthorRights, find_least
+from consensus.model.ownership import AuthorRights, lowest_permission_level
 from consensus.model.secret import Secret
 from consensus.model.versions import Versioned
-from consensus.queries.authors import find_author_rights, get_version
-from consensus.rights.reach import EVERYWHERE, Reach
+from consensus.queries.authors import find_author_permissions, get_version
+from consensus.rights.reach import EVERYWHERE, NamespaceScope
 
 
-def rely_on(call: Call, row: Versioned | None, namespace: str, version: int = 0) -> None:
+def limit_to_author_permissions(call: Call, row: Versioned | None, namespace: str, version: int = 0) -> None:
     """Limit the request to the permissions of the author of a stored secret or config file version.
 
     `namespace` is the namespace that the request deploys to. A `version` of 0 means the newest.
     """
     if row is None:
         return
-    rights = find_author_rights(call.state, row, version)
+    rights = find_author_permissions(call.state, row, version)
     # Ignore the limits applied so far, so that an error names all the inputs that need approval.
     own = replace(call.author, identity=replace(call.identity, input_limits=())).rights
-    if find_least(rights, own) == own:
+    if lowest_permission_level(rights, own) == own:
         return
     stored, noun = get_version(call.state, row, version), "secret" if isinstance(row, Secret) else "config-file"
     approval = f"hivemind {noun} update {short(row.name)} -n {row.namespace} --approve {stored.number}"
-    reach = EVERYWHERE if rights == "cluster" else Reach(frozenset({namespace}))
+    reach = EVERYWHERE if rights == "cluster" else NamespaceScope(frozenset({namespace}))
     call.limit(InputLimit(reach, stored.created_by, approval))
 
 
-def find_rights_to_record(call: Call) -> AuthorRights | None:
+def find_permissions_to_record(call: Call) -> AuthorRights | None:
     """Return the `author_rights` to record on a version that this request writes."""
     return call.record_rights or call.author.rights if call.state.feature_level >= INPUT_AUTHORS else None

@@ -10,8 +10,8 @@ from msgspec import Struct, field
 from consensus.encoding.timestamp import format_utc
 from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind
-from consensus.model.node import Node, NodeStatus, name_nodes
-from consensus.queries.addresses import is_willing, list_candidates
+from consensus.model.node import Node, NodeStatus, format_node_ids
+from consensus.queries.addresses import is_preferred_holder, list_candidates
 from consensus.store.state import State
 from runtime.addresses.services import AddressStatus
 
@@ -132,7 +132,7 @@ def _describe_candidate(
         state, message = CandidateState.UNKNOWN, "the node does not respond"
     elif holds:
         state, message = CandidateState.HOLDING, own.problem
-    elif not is_willing(node):
+    elif not is_preferred_holder(node):
         state, message = CandidateState.DRAINED, "" if node.draining else "the node is in maintenance"
     elif own.problem:
         state, message = CandidateState.UNFIT, own.problem
@@ -153,7 +153,10 @@ def _summarise(
     if row.suspended:
         return AddressState.SUSPENDED, "it comes from a backup; create it again once the original cluster is off"
     if len(holders) > 1:
-        return AddressState.CONTESTED, f"{name_nodes(holders)} cannot reach each other; allow IP protocol 112 (VRRP)"
+        return (
+            AddressState.CONTESTED,
+            f"{format_node_ids(holders)} cannot reach each other; allow IP protocol 112 (VRRP)",
+        )
     if holders:
         holding = (each for each in candidates if each.state is CandidateState.HOLDING)
         problems = [f"{each.node_id}: {each.message}" for each in holding if each.message]
@@ -161,7 +164,7 @@ def _summarise(
             problems.append("no other node is ready to take it over")
         return AddressState.HELD, "; ".join(problems)
     if silent:
-        return AddressState.UNKNOWN, f"no node that responds holds it; no response from {name_nodes(silent)}"
+        return AddressState.UNKNOWN, f"no node that responds holds it; no response from {format_node_ids(silent)}"
     if not candidates:
         return AddressState.UNHELD, "no node matches its node selector"
     unfit = next((each for each in candidates if each.state is CandidateState.UNFIT), None)

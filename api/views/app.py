@@ -12,18 +12,18 @@ from api.views.container import (
     MountView,
     PortView,
     ResourcesView,
-    health_word,
+    describe_task_state,
+    display_health,
+    display_status,
     is_engine_down,
     is_node_restarting,
+    is_state_unknown,
     list_observed_findings,
     mount_views,
-    out_of_sight,
     port_views,
     resources_view,
     revision_number,
-    status_word,
     time_or_none,
-    why,
 )
 from api.views.deployment import deployment_message
 from api.views.durable_responses import DurabilityView, make_durability
@@ -131,7 +131,7 @@ def _autoscale_view(app: App) -> AutoscaleView | None:
     return AutoscaleView(**same_fields(type(rule), rule), last=last)
 
 
-def _same(view: type[V], value: Struct) -> V:
+def _copy_to_view(view: type[V], value: Struct) -> V:
     """Build a `view` struct from the same-named fields of `value`."""
     return view(**same_fields(view, value))
 
@@ -168,14 +168,14 @@ class AppContainer(Struct, frozen=True, omit_defaults=True):
 
 
 def _container(state: State, task: Task) -> AppContainer:
-    health = health_word(state, task)
+    health = display_health(state, task)
     return AppContainer(
         id=task.id,
         node_id=task.node_id,
-        status=status_word(state, task),
+        status=display_status(state, task),
         health=Health.HEALTHY.value if health == Health.NONE else health,
         unchecked=health == Health.NONE,
-        message=why(state, task),
+        message=describe_task_state(state, task),
         findings=list_observed_findings(state, task, task.status),
         restart_count=task.status.restart_count,
         unexpected_restarts=task.status.unexpected_restarts,
@@ -327,18 +327,18 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def _running(state: State, task: Task) -> bool:
-    return task.wanted and task.status.state is TaskState.RUNNING and not out_of_sight(state, task)
+    return task.wanted and task.status.state is TaskState.RUNNING and not is_state_unknown(state, task)
 
 
 def _is_recycling(state: State, task: Task) -> bool:
-    return task.status.is_recycling and not out_of_sight(state, task)
+    return task.status.is_recycling and not is_state_unknown(state, task)
 
 
 def _has_failed(task: Task) -> bool:
     return task.status.state is TaskState.FAILED or task.status.keeps_crashing or task.status.has_wrong_port
 
 
-def _is_held_up(task: Task) -> bool:
+def _is_malfunctioning(task: Task) -> bool:
     """Return whether a running replica is crash-looping or not listening on its ports."""
     return task.status.keeps_crashing or task.status.find(*ABOUT_PORTS) is not None
 
@@ -350,11 +350,13 @@ def _status(state: State, app: App, tasks: Sequence[Task]) -> str:
     if not wanted and (not app.spec.is_global or app.name in state.stopped_apps):
         return "scaled_down"
     replicas = [task for task in tasks if task.wanted]
-    working = sum((_running(state, task) and not _is_held_up(task)) or _is_recycling(state, task) for task in replicas)
+    working = sum(
+        (_running(state, task) and not _is_malfunctioning(task)) or _is_recycling(state, task) for task in replicas
+    )
     if wanted and working >= wanted:
         return "running"
-    failed = [task for task in replicas if _has_failed(task) or out_of_sight(state, task)]
-    failed += [task for task in replicas if task.lacks_place and list_stranded_volumes(state, task)]
+    failed = [task for task in replicas if _has_failed(task) or is_state_unknown(state, task)]
+    failed += [task for task in replicas if task.is_unschedulable and list_stranded_volumes(state, task)]
     # A replica of an earlier version keeps receiving requests even though a port is closed.
     if failed and (working or any(task.serving and task.status.has_wrong_port for task in failed)):
         return "degraded"
@@ -402,9 +404,9 @@ def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> A
     views = {
         "resources": resources_view(spec.resources),
         "volumes": mount_views(spec),
-        "health_check": None if check is None else _same(HealthCheckView, check),
-        "restart": _same(RestartView, spec.restart),
-        "depends_on": [_same(DependencyView, dependency) for dependency in spec.depends_on],
+        "health_check": None if check is None else _copy_to_view(HealthCheckView, check),
+        "restart": _copy_to_view(RestartView, spec.restart),
+        "depends_on": [_copy_to_view(DependencyView, dependency) for dependency in spec.depends_on],
         "autoscale": _autoscale_view(app),
     }
     awaits_update = awaits_restart(state, app) or find_new_versions(state, app) is not None

@@ -21,7 +21,7 @@ from consensus.model.backup import (
     S3Target,
     Target,
 )
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.schedule import next_due_s
 from consensus.store.state import State
 
@@ -131,7 +131,7 @@ class BackupScheduleDetail(BackupScheduleItem, frozen=True, kw_only=True):
 def warn_of_retention(spec: BackupTiming, namespace: str) -> list[str]:
     if spec.keep != Retention():
         return []
-    command = f"hivemind volume backup-schedule update {in_command(spec.name, namespace)} --keep-count N"
+    command = f"hivemind volume backup-schedule update {format_for_command(spec.name, namespace)} --keep-count N"
     return [f"backup schedule {short(spec.name)} has no retention, so its target fills up; `{command}` sets one"]
 
 
@@ -151,7 +151,7 @@ def _status(running: BackupRun | None, last: BackupResult | None) -> str | None:
     return None if last is None else "failed" if last.error else "succeeded"
 
 
-def _next_s(schedule: BackupSchedule) -> float | None:
+def _next_backup_s(schedule: BackupSchedule) -> float | None:
     if schedule.spec.suspended:
         return None
     due_s = next_due_s(schedule.spec.schedule, schedule.spec.time_zone, schedule.scheduled_until_s)
@@ -177,7 +177,7 @@ def backup_schedule_item(state: State, schedule: BackupSchedule) -> BackupSchedu
         last_error=None if last is None else last.error or last.warning or None,
         failures=schedule.failures,
         skipped=schedule.skipped,
-        next_backup_at=time_or_none(_next_s(schedule)),
+        next_backup_at=time_or_none(_next_backup_s(schedule)),
         created_at=format_utc(schedule.created_at_s),
         updated_at=format_utc(schedule.updated_at_s),
         verification=_status(schedule.verifying, schedule.last_verification),

@@ -72,7 +72,7 @@ def _state(row: Certificate, now_s: float) -> tuple[Status, str]:
         return "pending", reason or "it is being obtained"
     if issued.not_after_s <= now_s:
         return "expired", reason or f"it expired on {format_utc(issued.not_after_s)[:10]}"
-    if issued.is_early(now_s):
+    if issued.is_not_yet_valid(now_s):
         return "pending", reason or f"it is valid only from {format_utc(issued.not_before_s)}"
     return "valid", reason or issued.remark
 

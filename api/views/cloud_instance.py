@@ -62,10 +62,10 @@ def instance_items(state: State, found: FoundInstances, provider: str = "") -> I
     troubles = {trouble.provider: trouble.message for trouble in found.troubles}
     for machine in own.values():
         if machine.operation not in listed and provider in ("", machine.spec.provider):
-            yield own_item(state, machine, troubles)
+            yield managed_instance_item(state, machine, troubles)
 
 
-def own_item(state: State, machine: CloudMachine, troubles: Mapping[str, str] = {}) -> CloudInstanceItem:
+def managed_instance_item(state: State, machine: CloudMachine, troubles: Mapping[str, str] = {}) -> CloudInstanceItem:
     """Return the view of a cluster-created machine from the cluster's records alone, without provider data."""
     provider = state.cloud_providers.get(machine.spec.provider)
     instance = Instance(

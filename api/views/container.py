@@ -146,7 +146,7 @@ class ContainerDetail(ContainerItem, frozen=True, kw_only=True):
 UNKNOWN = "unknown"
 
 
-def out_of_sight(state: State, task: Task) -> bool:
+def is_state_unknown(state: State, task: Task) -> bool:
     """Return whether the task's state is unknown because its node, daemon or container engine is down."""
     node = state.nodes.get(task.node_id or "")
     is_away = node is not None and (
@@ -172,9 +172,9 @@ def is_node_restarting(state: State, task: Task) -> bool:
     return node is not None and node.status is NodeStatus.RESTARTING
 
 
-def status_word(state: State, task: Task) -> str:
+def display_status(state: State, task: Task) -> str:
     """Return the task's status for API clients. A running task that is being removed is ``stopping``."""
-    if out_of_sight(state, task):
+    if is_state_unknown(state, task):
         return UNKNOWN
     reported = task.status.state
     if not task.wanted and not reported.terminal:
@@ -182,18 +182,18 @@ def status_word(state: State, task: Task) -> str:
     return reported.word
 
 
-def health_word(state: State, task: Task) -> str:
+def display_health(state: State, task: Task) -> str:
     """Return the combined result of the task's health checks, for API clients."""
-    return UNKNOWN if out_of_sight(state, task) else task.health.value
+    return UNKNOWN if is_state_unknown(state, task) else task.health.value
 
 
-def why(state: State, task: Task) -> str:
+def describe_task_state(state: State, task: Task) -> str:
     """Return the reason for the task's state, from its node or the scheduler, or "" if there is none."""
-    if out_of_sight(state, task) and is_node_restarting(state, task):
+    if is_state_unknown(state, task) and is_node_restarting(state, task):
         return f"node {task.node_id} is restarting"
-    if out_of_sight(state, task) and is_engine_down(state, task):
+    if is_state_unknown(state, task) and is_engine_down(state, task):
         return f"the container engine of node {task.node_id} does not respond"
-    if out_of_sight(state, task):
+    if is_state_unknown(state, task):
         return (task.wanted and describe_stranded(state, task)) or f"node {task.node_id} is lost"
     return (task.message or task.placement_message) + describe_port_wait(state, task)
 
@@ -203,7 +203,7 @@ def list_observed_findings(state: State, task: Task, status: TaskStatus) -> list
 
     The list is empty while the task's node cannot report.
     """
-    return list_finding_views(status) if status.message and not out_of_sight(state, task) else []
+    return list_finding_views(status) if status.message and not is_state_unknown(state, task) else []
 
 
 def port_views(ports: list[Port], task: Task | None = None) -> list[PortView]:
@@ -254,8 +254,8 @@ def container_item(state: State, task: Task) -> ContainerItem:
         revision=revision_number(state, task),
         standby=state.is_on_standby(task),
         retired=task.desired_state is DesiredState.REMOVED,
-        status=status_word(state, task),
-        message=why(state, task),
+        status=display_status(state, task),
+        message=describe_task_state(state, task),
         findings=list_observed_findings(state, task, status),
         node_id=task.node_id,
         engine_id=status.engine_id,
@@ -265,7 +265,7 @@ def container_item(state: State, task: Task) -> ContainerItem:
         ip_address=status.ip_address,
         ip6_address=status.ip6_address,
         ports=port_views(spec.ports, task),
-        health=HealthView(health_word(state, task)),
+        health=HealthView(display_health(state, task)),
         restart_count=status.restart_count,
         unexpected_restarts=status.unexpected_restarts,
         exit_code=status.exit_code,
@@ -296,8 +296,8 @@ def _replica_containers(state: State, task: Task) -> list[ReplicaContainer]:
             role=role,
             image=one.image,
             image_digest=known_digest(one.image, one.image_digest),
-            status=UNKNOWN if out_of_sight(state, task) else status.state.word,
-            health=UNKNOWN if out_of_sight(state, task) else status.worst_health.value,
+            status=UNKNOWN if is_state_unknown(state, task) else status.state.word,
+            health=UNKNOWN if is_state_unknown(state, task) else status.worst_health.value,
             restart_count=status.restart_count,
             message=status.message,
             findings=list_observed_findings(state, task, status),

@@ -9,10 +9,10 @@ from msgspec import Struct
 from api.views.container import time_or_none
 from consensus.encoding.timestamp import format_utc
 from consensus.model.database import ARCHIVE_PERIOD_S, Database, MajorUpgrade
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.task import TaskState
-from consensus.queries.copy_records import is_away
-from consensus.queries.databases import find_confirmer, find_present_data, find_stream, list_archives
+from consensus.queries.copy_records import is_lost_or_removed
+from consensus.queries.databases import find_present_data, find_stream, find_synchronous_node, list_archives
 from consensus.queries.endings import is_stopped
 from consensus.queries.volume_groups import count_copies
 from consensus.queries.waits import describe_awaited_by_upgrade
@@ -96,8 +96,8 @@ def make_database_item(state: State, database: Database, read_server: ReadServer
     tasks = (task for task in state.list_app_tasks(database.app) if task.wanted and not task.run)
     awaited = describe_awaited_by_upgrade(state, database)
     host = next((task.node_id for task in tasks if task.status.state is TaskState.RUNNING), None)
-    status = None if host is None or is_away(state, host) else read_server(host, database.app)
-    protection, message = _judge(state, database, status)
+    status = None if host is None or is_lost_or_removed(state, host) else read_server(host, database.app)
+    protection, message = _evaluate_protection(state, database, status)
     return DatabaseItem(
         name=short(database.app),
         namespace=database.namespace,
@@ -106,7 +106,7 @@ def make_database_item(state: State, database: Database, read_server: ReadServer
         volume=None if data is None else short(data.volume),
         node_id=None if data is None else state.volumes[data.volume].node_id,
         protection=protection,
-        confirmed_by=None if protection in ("alone", "none") else find_confirmer(state, database) or None,
+        confirmed_by=None if protection in ("alone", "none") else find_synchronous_node(state, database) or None,
         without_copy=spec.without_copy,
         lag_bytes=None if status is None else status.lag_bytes,
         message=message,
@@ -118,7 +118,7 @@ def make_database_item(state: State, database: Database, read_server: ReadServer
     )
 
 
-def _judge(state: State, database: Database, status: ServerStatus | None) -> tuple[str, str]:
+def _evaluate_protection(state: State, database: Database, status: ServerStatus | None) -> tuple[str, str]:
     """Return the `protection` and `message` fields of a database's view."""
     app, data = state.apps[database.app], database.data
     if app.spec.database is None:
@@ -128,12 +128,12 @@ def _judge(state: State, database: Database, status: ServerStatus | None) -> tup
     if status is None or status.commits == "unknown" or data is None:
         return "unknown", "the server does not run, or its node did not respond" if status is None else status.problem
     if count_copies(state, data.volume) == 1 and status.commits == "alone":
-        command = f"hivemind volume update {in_command(data.volume, database.namespace)} --copies 2"
+        command = f"hivemind volume update {format_for_command(data.volume, database.namespace)} --copies 2"
         return "none", f"its volume has no replica on another node; `{command}` adds one"
     stream = find_stream(state, database)
     if status.commits != "confirmed":
         return status.commits, status.problem
-    if stream is not None and stream.id == status.stream and find_confirmer(state, database):
+    if stream is not None and stream.id == status.stream and find_synchronous_node(state, database):
         return "synchronous", ""
     return "alone", "a synchronous standby is starting"
 

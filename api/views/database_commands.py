@@ -9,10 +9,10 @@ from msgspec import Struct
 
 from consensus.model.database_logins import LOGINS, Engine
 
-_LOCAL_OFFSET = 10_000
+_LOCAL_PORT_OFFSET = 10_000
 """The offset of a forwarded local port from the database's default port, which may be in use locally."""
 # Only root may import triggers and views that name another definer.
-_MARIADB = "sh -c 'MYSQL_PWD=$MYSQL_ROOT_PASSWORD exec mariadb -u root app'"
+_MARIADB_ROOT_CLIENT = "sh -c 'MYSQL_PWD=$MYSQL_ROOT_PASSWORD exec mariadb -u root app'"
 
 
 class DatabaseCommand(Struct, frozen=True):
@@ -23,7 +23,7 @@ class DatabaseCommand(Struct, frozen=True):
 
 
 def choose_local_port(engine: Engine) -> int:
-    return _LOCAL_OFFSET + LOGINS[engine].port
+    return _LOCAL_PORT_OFFSET + LOGINS[engine].port
 
 
 def list_commands(stack: str, name: str, engine: Engine) -> list[DatabaseCommand]:
@@ -41,7 +41,7 @@ def list_commands(stack: str, name: str, engine: Engine) -> list[DatabaseCommand
         }
     elif engine == "mariadb":
         client = f"mariadb -h 127.0.0.1 -P {port} -u app -p app"
-        console, imports = _MARIADB, {"import an SQL dump": f"{_MARIADB} < dump.sql"}
+        console, imports = _MARIADB_ROOT_CLIENT, {"import an SQL dump": f"{_MARIADB_ROOT_CLIENT} < dump.sql"}
     else:
         client = f"redis-cli -h 127.0.0.1 -p {port} --askpass"
         console, imports = "redis-cli", {"import a file of commands": "redis-cli --pipe < dump.redis"}

@@ -15,23 +15,29 @@ from consensus.apply.naming import as_written
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App, Revision
 from consensus.model.app_spec import AppSpec
-from consensus.model.deployment import Deployment, DeploymentStatus, FailedReplica, HookRun, steps_of
+from consensus.model.deployment import Deployment, DeploymentStatus, FailedReplica, HookRun, count_steps
 from consensus.model.image import known_digest
 from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting, BlueGreen
 from consensus.model.wait import AwaitsApps, sentence
 from consensus.queries.data_uses import list_data_mounts
-from consensus.queries.domain_health import describe_trouble, list_blaming_troubles
+from consensus.queries.domain_health import describe_domain_problem, list_deployment_problems
 from consensus.queries.endings import list_awaited
 from consensus.queries.operations import describe_wait, find_rollback_conflict, find_rollout_conflict
-from consensus.queries.progress import Progress, describe_failures, describe_hindrance, list_new_tasks, measure_progress
+from consensus.queries.progress import (
+    Progress,
+    describe_failures,
+    describe_scheduling_blocker,
+    list_new_tasks,
+    measure_progress,
+)
 from consensus.queries.stop_order import may_run
 from consensus.store.state import State
 
-_LONG_STOP_S = 10.0
+_LONG_GRACE_PERIOD_S = 10.0
 
-_NAMED_CHANGES = 4
-_UNNAMED_FIELDS = ("image", "image_digest", "image_architectures", "replicas")
+_MAX_LISTED_CHANGES = 4
+_UNLISTED_FIELDS = ("image", "image_digest", "image_architectures", "replicas")
 """Fields to omit from a revision's list of changed fields.
 
 Image changes are described separately, and the replica count can change without a new revision.
@@ -237,7 +243,7 @@ def deployment_progress(state: State, deployment: Deployment, now_s: float) -> D
         id=deployment.id,
         status=deployment.status.value,
         current_step=deployment.step,
-        total_steps=steps_of(deployment.strategy, replicas) if pending else deployment.total_steps,
+        total_steps=count_steps(deployment.strategy, replicas) if pending else deployment.total_steps,
         current_replicas=_current_replicas(state, deployment),
         target_replicas=deployment.previous_replicas if back else deployment.replicas,
         message=message,
@@ -281,14 +287,16 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
     if deployment.is_stopping_all:
         return "Stopping the old replicas", None
     if seen.counted < seen.wanted:
-        hindered = describe_hindrance(state, app, deployment, seen) or _describe_unready(state, app, deployment, seen)
+        hindered = describe_scheduling_blocker(state, app, deployment, seen) or _describe_unready(
+            state, app, deployment, seen
+        )
         if not hindered and (awaited := list_awaited(state, app.name, deployment.new_revision)):
             # If old replicas stop first, no new replica exists yet to report that it is waiting for dependencies.
             hindered = sentence(AwaitsApps(tuple(awaited)), app.name)
         hindered = hindered or _describe_long_stop(state, app)
         return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else ""), None
     if deployment.promoted:
-        errors = next((describe_trouble(*each) for each in list_blaming_troubles(state, deployment)), "")
+        errors = next((describe_domain_problem(*each) for each in list_deployment_problems(state, deployment)), "")
         return f"Watching all replicas: {counts}" + (f"; {errors}" if errors else ""), None
     if strategy.manual and deployment.approved_step < deployment.step:
         if isinstance(strategy, ABTesting):
@@ -303,7 +311,7 @@ def _describe_long_stop(state: State, app: App) -> str:
     """Describe a stopping replica that has a long grace period, or return "" if there is none."""
     for task in state.list_app_tasks(app.name):
         spec = state.resolve_spec(task)
-        if not task.wanted and may_run(state, task) and spec.stop_grace_period_s > _LONG_STOP_S:
+        if not task.wanted and may_run(state, task) and spec.stop_grace_period_s > _LONG_GRACE_PERIOD_S:
             return f"the old {task.name} is stopping, which may take {spec.stop_grace_period} (stop_grace_period)"
     return ""
 
@@ -362,8 +370,8 @@ def _summarise(state: State, app: App, entry: Revision) -> str:
         old, new = _map_versions(before, table), _map_versions(spec, table)
         names += [f"{noun} {name} to version {new[name]}" for name in new if old.get(name, new[name]) != new[name]]
     fields = compare_values(as_written(state, before), as_written(state, spec))
-    names += [each.field for each in fields if each.field not in _UNNAMED_FIELDS]
-    if len(names) > _NAMED_CHANGES:
-        names[_NAMED_CHANGES - 1 :] = [f"{len(names) - _NAMED_CHANGES + 1} more fields"]
+    names += [each.field for each in fields if each.field not in _UNLISTED_FIELDS]
+    if len(names) > _MAX_LISTED_CHANGES:
+        names[_MAX_LISTED_CHANGES - 1 :] = [f"{len(names) - _MAX_LISTED_CHANGES + 1} more fields"]
     text = f"changed {', '.join(names)}" if names else "no setting changed"
     return f"rollback: {text}" if entry.reason.endswith(" rolled back") else text

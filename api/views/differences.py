@@ -13,9 +13,9 @@ from consensus.model.app_spec import Port
 from consensus.model.http_route import HttpRoute
 
 _NAMING_FIELDS = ("name", "app", "mount_path", "key")
-_MOST_COMPARED_LINES = 500
+_MAX_COMPARED_LINES = 500
 """The limit for line-by-line matching, which takes quadratic time. Longer ranges are shown as a single change."""
-_MOST_CHARACTERS = 2000
+_MAX_VALUE_CHARACTERS = 2000
 
 
 class FieldChange(Struct, frozen=True):
@@ -35,7 +35,7 @@ class FieldChange(Struct, frozen=True):
     def shorten(self) -> FieldChange:
         """Return a copy with very long values truncated."""
         old, new = (
-            text if text is None or len(text) <= _MOST_CHARACTERS else f"{text[:_MOST_CHARACTERS]}…"
+            text if text is None or len(text) <= _MAX_VALUE_CHARACTERS else f"{text[:_MAX_VALUE_CHARACTERS]}…"
             for text in (self.old, self.new)
         )
         return FieldChange(self.field, old, new)
@@ -94,17 +94,17 @@ def compare_files(old: bytes, new: bytes) -> Iterator[FieldChange]:
     if before == after or b"\0" in old or b"\0" in new:
         yield FieldChange("content", f"{len(old)} bytes", f"{len(new)} bytes")
         return
-    start = _count_same(before, after)
-    end = _count_same(before[start:][::-1], after[start:][::-1])
+    start = _common_prefix_length(before, after)
+    end = _common_prefix_length(before[start:][::-1], after[start:][::-1])
     before, after = before[start : len(before) - end], after[start : len(after) - end]
     runs = [(0, len(before), 0, len(after))]
-    if max(len(before), len(after)) <= _MOST_COMPARED_LINES:
+    if max(len(before), len(after)) <= _MAX_COMPARED_LINES:
         runs = [run[1:] for run in SequenceMatcher(None, before, after).get_opcodes() if run[0] != "equal"]
     for old_from, old_to, new_from, new_to in runs:
         yield FieldChange(f"line {start + new_from + 1}", _join(before[old_from:old_to]), _join(after[new_from:new_to]))
 
 
-def _count_same(one: Sequence[str], other: Sequence[str]) -> int:
+def _common_prefix_length(one: Sequence[str], other: Sequence[str]) -> int:
     """Return the length of the common prefix of two lists of lines."""
     pairs = enumerate(zip(one, other, strict=False))
     return next((number for number, (left, right) in pairs if left != right), min(len(one), len(other)))

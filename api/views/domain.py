@@ -10,7 +10,7 @@ from typing import Literal
 from msgspec import Struct
 
 from api.views.certificate import certificate_item
-from api.views.on_demand import OnDemand
+from api.views.on_demand import LazyMapping
 from consensus.log.features import OBSERVED_DOMAINS
 from consensus.model.app import App
 from consensus.model.domain_health import Trouble
@@ -19,17 +19,17 @@ from consensus.model.findings import ABOUT_PORTS
 from consensus.model.http_route import OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.setting import section_of
-from consensus.queries.certificates import CertificateChoice, make_choice
-from consensus.queries.domain_health import describe_trouble, list_troubles
+from consensus.queries.certificates import CertificateIndex, make_certificate_index
+from consensus.queries.domain_health import describe_domain_problem, list_domain_problems
 from consensus.queries.domains import find_domain_problem, get_api_domain
-from consensus.rights.reach import Reach
+from consensus.rights.reach import NamespaceScope
 from consensus.store import lookups
 from consensus.store.state import State
 
-Routed = Sequence[tuple[App, HttpRoute]]
+DomainRoutes = Sequence[tuple[App, HttpRoute]]
 """The (app, route) pairs of a domain. Empty only for the domain of the dashboard and the API."""
 DomainStatus = Literal["online", "degraded", "offline", "maintenance", "unknown"]
-_UNSEEN = "it has not responded to a probe yet"
+_NOT_PROBED_MESSAGE = "it has not responded to a probe yet"
 _MAINTENANCE = "the domain is in maintenance"
 
 
@@ -114,7 +114,7 @@ class DomainDetail(DomainItem, frozen=True, kw_only=True):
     page: str = ""
 
 
-def routes_by_domain(state: State, reach: Reach) -> Mapping[str, Routed]:
+def routes_by_domain(state: State, reach: NamespaceScope) -> Mapping[str, DomainRoutes]:
     """Return the routes of the apps that the client may read, grouped by domain.
 
     Clients that may read all namespaces also get the API's own domain.
@@ -129,26 +129,28 @@ def routes_by_domain(state: State, reach: Reach) -> Mapping[str, Routed]:
             routes[route.domain].append(route)
         return routes
 
-    def find(domain: str) -> Routed | None:
+    def find(domain: str) -> DomainRoutes | None:
         apps = (state.apps[name] for name in sorted(state.apps_by_domain.get(domain, ())))
         visible = (app for app in apps if reach.holds(app.spec.namespace))
         routed = [(app, route) for app in visible for route in group_routes(app.name)[domain]]
         return routed if routed or domain == own else None
 
-    return OnDemand(find, lambda: filter(None, {*state.apps_by_domain, own}))
+    return LazyMapping(find, lambda: filter(None, {*state.apps_by_domain, own}))
 
 
-def list_domain_names(state: State, reach: Reach, namespace: str | None) -> list[str]:
+def list_domain_names(state: State, reach: NamespaceScope, namespace: str | None) -> list[str]:
     """Return the sorted keys of `routes_by_domain`; with `namespace`, only the domains of its apps."""
     own = get_api_domain(state) if reach.everywhere and namespace in (None, DEFAULT) else None
-    namespaces = (reach if namespace is None else reach & Reach(frozenset({namespace}))).namespaces
+    namespaces = (reach if namespace is None else reach & NamespaceScope(frozenset({namespace}))).namespaces
     routes = state.list_terms(lookups.APPS_BY_TLS)
     domains = {domain for home, domain, _ in routes if namespaces is None or home in namespaces}
     return sorted(domains if own is None else domains | {own})
 
 
-def domain_item(state: State, domain: str, routed: Routed, now_s: float) -> DomainItem:
-    certificate = _certificate(state, make_choice(state, domain, (route for _, route in routed)), domain, routed, now_s)
+def domain_item(state: State, domain: str, routed: DomainRoutes, now_s: float) -> DomainItem:
+    certificate = _certificate(
+        state, make_certificate_index(state, domain, (route for _, route in routed)), domain, routed, now_s
+    )
     nodes = list(_nodes(state, domain, routed))
     problems = list(_problems(state, domain, certificate, routed))
     return DomainItem(
@@ -166,7 +168,7 @@ def domain_item(state: State, domain: str, routed: Routed, now_s: float) -> Doma
     )
 
 
-def domain_detail(state: State, domain: str, routed: Routed, now_s: float) -> DomainDetail:
+def domain_detail(state: State, domain: str, routed: DomainRoutes, now_s: float) -> DomainDetail:
     item = domain_item(state, domain, routed, now_s)
     return DomainDetail(
         **{name: getattr(item, name) for name in DomainItem.__struct_fields__},
@@ -200,7 +202,7 @@ def count_serving(state: State, app: App, route: HttpRoute) -> int:
     return sum(not task.status.is_port_closed(port) for task in tasks)
 
 
-def _list_silent_apps(state: State, routed: Routed) -> Iterator[str]:
+def _explain_unserved_routes(state: State, routed: DomainRoutes) -> Iterator[str]:
     """Yield an explanation for each route that has no serving replica."""
     for app, route in routed:
         if route.redirect is None and not count_serving(state, app, route):
@@ -209,30 +211,30 @@ def _list_silent_apps(state: State, routed: Routed) -> Iterator[str]:
             yield f"app {short(app.name)!r} has no serving replica" + (f": {closed}" if closed else "")
 
 
-def _find_silence(state: State, routed: Routed) -> str:
+def _explain_total_outage(state: State, routed: DomainRoutes) -> str:
     """Return why every request to the domain's apps fails, or "" if some can succeed."""
-    reasons = list(_list_silent_apps(state, routed))
+    reasons = list(_explain_unserved_routes(state, routed))
     return reasons[0] if reasons and len(reasons) == sum(route.redirect is None for _, route in routed) else ""
 
 
-def _list_troubles(state: State, domain: str, routed: Routed) -> list[Trouble]:
+def _list_persistent_errors(state: State, domain: str, routed: DomainRoutes) -> list[Trouble]:
     apps = {app.name for app, _ in routed}
-    return [each for each in list_troubles(state, domain) if each.is_lasting and each.app in apps]
+    return [each for each in list_domain_problems(state, domain) if each.is_lasting and each.app in apps]
 
 
-def _is_in_maintenance(domain: str, routed: Routed) -> bool:
+def _is_in_maintenance(domain: str, routed: DomainRoutes) -> bool:
     return bool(routed) and all(app.is_in_maintenance(domain) for app, _ in routed)
 
 
-def _nodes(state: State, domain: str, routed: Routed) -> Iterator[DomainNode]:
-    silence = _MAINTENANCE if _is_in_maintenance(domain, routed) else _find_silence(state, routed)
-    row, troubles = state.domain_health.get(domain), _list_troubles(state, domain, routed)
+def _nodes(state: State, domain: str, routed: DomainRoutes) -> Iterator[DomainNode]:
+    silence = _MAINTENANCE if _is_in_maintenance(domain, routed) else _explain_total_outage(state, routed)
+    row, troubles = state.domain_health.get(domain), _list_persistent_errors(state, domain, routed)
     # Nodes running older versions do not probe domains, so assume that they serve it.
     seen = set(state.nodes if state.feature_level < OBSERVED_DOMAINS else row.answering if row else ())
     for node in sorted(state.nodes.values(), key=lambda node: node.id):
         reason = find_domain_problem(state, node, domain) or silence
         if not reason and node.id not in seen:
-            reason = next((each.reason for each in troubles if each.node_id == node.id), _UNSEEN)
+            reason = next((each.reason for each in troubles if each.node_id == node.id), _NOT_PROBED_MESSAGE)
         yield DomainNode(node_id=node.id, address=node.facts.address, answers=not reason, reason=reason)
 
 
@@ -245,7 +247,7 @@ def _decide_status(nodes: Sequence[DomainNode], problems: Sequence[str]) -> Doma
 
 
 def _certificate(
-    state: State, choice: CertificateChoice, domain: str, routed: Routed, now_s: float
+    state: State, choice: CertificateIndex, domain: str, routed: DomainRoutes, now_s: float
 ) -> DomainCertificate | None:
     """Return the certificate of the domain's first TLS route, which is the one that the proxy uses."""
     if routed:
@@ -265,7 +267,7 @@ def _describe_remark(certificate: DomainCertificate | None) -> str:
     return f"certificate: {certificate.reason}" if certificate is not None and certificate.reason else ""
 
 
-def _problems(state: State, domain: str, certificate: DomainCertificate | None, routed: Routed) -> Iterator[str]:
+def _problems(state: State, domain: str, certificate: DomainCertificate | None, routed: DomainRoutes) -> Iterator[str]:
     """Yield the known problems that keep clients from getting a response, most likely cause first."""
     if any(app.is_in_maintenance(domain) for app, _ in routed):
         yield _MAINTENANCE
@@ -274,8 +276,8 @@ def _problems(state: State, domain: str, certificate: DomainCertificate | None, 
             yield f"node {node.id}: {reason}"
     if certificate is not None and certificate.status != "valid":
         yield f"certificate: {certificate.reason or 'it has expired'}"
-    yield from _list_silent_apps(state, routed)
-    yield from (describe_trouble(domain, each) for each in _list_troubles(state, domain, routed))
+    yield from _explain_unserved_routes(state, routed)
+    yield from (describe_domain_problem(domain, each) for each in _list_persistent_errors(state, domain, routed))
     for _, route in routed:
         if route.login_groups and not any(name in state.groups for name in route.login_groups):
             yield f"nobody can log in at {route.path}: there is no group {' or '.join(route.login_groups)}"

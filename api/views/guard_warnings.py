@@ -8,7 +8,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.namespace import short
-from consensus.model.node import NodeStatus, name_nodes
+from consensus.model.node import NodeStatus, format_node_ids
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.isolation_needs import UNGUARDED_LABEL, may_run_on, name_guard
 from consensus.store.state import State
@@ -23,11 +23,11 @@ def warn_of_placement(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[s
         if not isinstance(spec, AppSpec) or not (guard := name_guard(state, spec.name, spec)):
             continue
         if allowed := [node.id for node in bare if may_run_on(state, spec.name, spec, node)]:
-            yield f"{short(spec.name)} may run on {name_nodes(allowed)}, where no overlay enforces {guard}"
+            yield f"{short(spec.name)} may run on {format_node_ids(allowed)}, where no overlay enforces {guard}"
         elif len(bare) == len(nodes):
             yield (
                 f"{short(spec.name)} will not start: {guard} needs the overlay, which no node has. To run it unguarded,"
-                f" an admin adds {spec.namespace} to the label {UNGUARDED_LABEL} of {name_nodes(n.id for n in bare)}"
+                f" an admin adds {spec.namespace} to the label {UNGUARDED_LABEL} of {format_node_ids(n.id for n in bare)}"
             )
 
 
@@ -37,4 +37,6 @@ def warn_of_replicas(state: State, app: App) -> list[str]:
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted and task.node_id in bare] if bare else []
     if not tasks or not (guard := name_guard(state, app.name, app.spec)):
         return []
-    return [f"{guard} is not enforced on {name_nodes(str(task.node_id) for task in tasks)}: the overlay is off there"]
+    return [
+        f"{guard} is not enforced on {format_node_ids(str(task.node_id) for task in tasks)}: the overlay is off there"
+    ]

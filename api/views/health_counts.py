@@ -6,14 +6,14 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
-from api.views.container import out_of_sight
+from api.views.container import is_state_unknown
 from consensus.apply.node import health_word
 from consensus.model.app import App
 from consensus.model.node import Node
 from consensus.model.service import Service
 from consensus.model.task import Health, Task, TaskState
 from consensus.queries.drain import omit_waiting_successors
-from consensus.rights.reach import Reach
+from consensus.rights.reach import NamespaceScope
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
 
@@ -25,7 +25,7 @@ replicas.
 """
 
 
-class _Counted(NamedTuple):
+class _Contribution(NamedTuple):
     """The contribution of one task or service to the counters of its namespace.
 
     Attributes:
@@ -52,17 +52,17 @@ class HealthCounts:
         self._services: Map[str, Service] = EMPTY
         self._healthy_nodes: set[str] = set()
         self._draining_nodes: set[str] = set()
-        self._of_tasks: dict[str, _Counted] = {}
-        self._of_services: dict[str, _Counted] = {}
+        self._of_tasks: dict[str, _Contribution] = {}
+        self._of_services: dict[str, _Contribution] = {}
         self._working: Counter[str] = Counter()
         self._failing: Counter[str] = Counter()
         self._total: Counter[Count] = Counter()
         self._by_namespace: dict[str, Counter[Count]] = defaultdict(Counter)
         self._stale_apps: set[str] = set()
 
-    def count(self, state: State, reach: Reach) -> tuple[int, Counter[Count]]:
+    def count(self, state: State, reach: NamespaceScope) -> tuple[int, Counter[Count]]:
         """Return the number of healthy nodes, and the counters summed over the namespaces in `reach`."""
-        self._follow(state)
+        self._update_counts(state)
         if reach.namespaces is None:
             counts = self._total.copy()
         else:
@@ -79,12 +79,12 @@ class HealthCounts:
             shown = {task.id for task in omit_waiting_successors(state, wanted)}
             yield from (task for task in wanted if task.id not in shown)
 
-    def _follow(self, state: State) -> None:
+    def _update_counts(self, state: State) -> None:
         task_ids = set(state.tasks.diff(self._tasks))
         for node_id in state.nodes.diff(self._nodes):
             node, before = state.nodes.get(node_id), self._nodes.get(node_id)
-            _mark(self._healthy_nodes, node_id, is_member=node is not None and health_word(node) == "healthy")
-            _mark(self._draining_nodes, node_id, is_member=node is not None and node.draining)
+            _set_membership(self._healthy_nodes, node_id, is_member=node is not None and health_word(node) == "healthy")
+            _set_membership(self._draining_nodes, node_id, is_member=node is not None and node.draining)
             if node is None or before is None or (node.status, node.conditions) != (before.status, before.conditions):
                 task_ids.update(task.id for task in state.list_node_tasks(node_id))
         for task_id in task_ids:
@@ -99,18 +99,18 @@ class HealthCounts:
         self._stale_apps = set()
         self._nodes, self._tasks, self._apps, self._services = state.nodes, state.tasks, state.apps, state.services
 
-    def _count_service(self, state: State, name: str) -> _Counted | None:
+    def _count_service(self, state: State, name: str) -> _Contribution | None:
         service = state.services.get(name)
         if service is None:
             return None
         apps = list(state.apps_by_service.get(name, ()))
         expected = [app for app in apps if state.apps[app].spec.replicas]
         if not expected or any(app in self._working for app in expected):
-            return _Counted(service.namespace, ("services", "answered"))
+            return _Contribution(service.namespace, ("services", "answered"))
         is_failing = any(app in self._failing for app in apps)
-        return _Counted(service.namespace, ("services", "silent") if is_failing else ("services",))
+        return _Contribution(service.namespace, ("services", "silent") if is_failing else ("services",))
 
-    def _replace(self, known: dict[str, _Counted], key: str, new: _Counted | None) -> None:
+    def _replace(self, known: dict[str, _Contribution], key: str, new: _Contribution | None) -> None:
         if new == known.get(key):
             return
         if key in known:
@@ -119,7 +119,7 @@ class HealthCounts:
             known[key] = new
             self._add(new, 1)
 
-    def _add(self, counted: _Counted, sign: int) -> None:
+    def _add(self, counted: _Contribution, sign: int) -> None:
         own = self._by_namespace[counted.namespace]
         for name in counted.counts:
             self._total[name] += sign
@@ -134,25 +134,25 @@ class HealthCounts:
                     del apps[counted.app]
 
 
-def _mark(members: set[str], key: str, *, is_member: bool) -> None:
+def _set_membership(members: set[str], key: str, *, is_member: bool) -> None:
     if is_member:
         members.add(key)
     else:
         members.discard(key)
 
 
-def _count_task(state: State, task: Task | None) -> _Counted | None:
+def _count_task(state: State, task: Task | None) -> _Contribution | None:
     if task is None or not task.wanted:
         return None
     namespace, is_failing = state.specs[task.app, task.revision].namespace, _is_unhealthy(task)
     if task.is_ended_attempt:
-        return _Counted(namespace, (), task.app, failing=is_failing)
-    if is_failing or out_of_sight(state, task):
-        return _Counted(namespace, ("containers", "unhealthy"), task.app, failing=is_failing)
+        return _Contribution(namespace, (), task.app, failing=is_failing)
+    if is_failing or is_state_unknown(state, task):
+        return _Contribution(namespace, ("containers", "unhealthy"), task.app, failing=is_failing)
     if not task.serving:
-        return _Counted(namespace, ("containers",), task.app)
+        return _Contribution(namespace, ("containers",), task.app)
     counts: tuple[Count, ...] = ("containers", "unchecked") if task.health is Health.NONE else ("containers", "healthy")
-    return _Counted(namespace, counts, task.app, working=True)
+    return _Contribution(namespace, counts, task.app, working=True)
 
 
 def _is_unhealthy(task: Task) -> bool:
@@ -160,7 +160,7 @@ def _is_unhealthy(task: Task) -> bool:
 
     A container that is pulling its image or starting counts as neither healthy nor unhealthy.
     """
-    is_faulty = task.status.keeps_crashing or task.status.has_wrong_port or task.lacks_place
+    is_faulty = task.status.keeps_crashing or task.status.has_wrong_port or task.is_unschedulable
     return is_faulty or _has_ended_badly(task) or task.health in (Health.UNHEALTHY, Health.UNREADY)
 
 

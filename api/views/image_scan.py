@@ -7,7 +7,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.image_scan import ImageScan, Severity, Vulnerability, describe_gaps, scan_key, severity_counts
-from consensus.queries.image_policy import describe_objection, judge_images, list_images
+from consensus.queries.image_policy import describe_violation, evaluate_images, list_images
 from consensus.store.state import State
 
 
@@ -73,8 +73,8 @@ def objections(state: State, image: str, scan: ImageScan, namespace: str, now_s:
     """Describe how `image` violates the security policies of `namespace`, according to `scan`."""
     known = {scan_key(image): scan}
     return [
-        describe_objection(image, objection)
-        for image, objection in judge_images(state, [image], namespace, now_s, scans=known)
+        describe_violation(image, objection)
+        for image, objection in evaluate_images(state, [image], namespace, now_s, scans=known)
     ]
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.views.container import status_word, time_or_none, why
+from api.views.container import describe_task_state, display_status, time_or_none
 from api.views.fields import same_fields
 from api.views.owner import name_owner
 from consensus.apply.naming import as_written
@@ -184,8 +184,8 @@ def _container(state: State, task: Task) -> RunContainer:
         id=task.id,
         index=task.slot - 1,
         node_id=task.node_id,
-        status=status_word(state, task),
-        message=why(state, task),
+        status=display_status(state, task),
+        message=describe_task_state(state, task),
         exit_code=task.status.exit_code,
         started_at=time_or_none(task.status.started_at_s),
         finished_at=time_or_none(task.status.finished_at_s),

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from api.views.on_demand import OnDemand
+from api.views.on_demand import LazyMapping
 from consensus.model.namespace import DEFAULT
 from consensus.queries.namespaces import NAMED_TABLES
-from consensus.rights.reach import Reach
+from consensus.rights.reach import NamespaceScope
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -41,10 +41,10 @@ def rows_by_namespace(state: State) -> Mapping[str, Mapping[str, int]]:
         counts = {table: len(state.get_members(lookup, namespace)) for table, lookup in tables.items()}
         return counts if namespace == DEFAULT or any(counts.values()) else None
 
-    return OnDemand(count, lambda: {DEFAULT}.union(*map(state.list_terms, tables.values())))
+    return LazyMapping(count, lambda: {DEFAULT}.union(*map(state.list_terms, tables.values())))
 
 
-def namespace_items(state: State, readable: Mapping[str, Reach]) -> Mapping[str, NamespaceItem]:
+def namespace_items(state: State, readable: Mapping[str, NamespaceScope]) -> Mapping[str, NamespaceItem]:
     """Return the namespaces in which the client may read at least one resource type, keyed by name.
 
     `readable` maps each table in NAMED_TABLES to the namespaces in which the client may read its rows.
@@ -58,4 +58,4 @@ def namespace_items(state: State, readable: Mapping[str, Reach]) -> Mapping[str,
         tables = NamespaceItem.__struct_fields__[1:]
         return NamespaceItem(namespace, *(counts[namespace][each] * readable[each].holds(namespace) for each in tables))
 
-    return OnDemand(find, lambda: counts)
+    return LazyMapping(find, lambda: counts)

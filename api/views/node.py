@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from api.deps import ClusterView, MemberView
-from api.views.container import status_word
+from api.views.container import display_status
 from api.views.fields import same_fields
 from consensus.encoding.timestamp import format_utc
 from consensus.model.devices import list_units
@@ -18,8 +18,8 @@ from consensus.queries.devices import map_device_holders
 from consensus.queries.drain import measure_drain_progress
 from consensus.queries.operations import RULES, describe_wait, list_node_conflicts
 from consensus.queries.volume_moves import list_mirrored
-from consensus.rights.access import Access, Need
-from consensus.rights.reach import Reach
+from consensus.rights.access import Access, RequiredPermission
+from consensus.rights.reach import NamespaceScope
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 
@@ -226,7 +226,7 @@ class DrainView(Struct, frozen=True):
     copies: list[str] = []
 
 
-def drain_view(state: State, node: Node, reach: Reach) -> DrainView | None:
+def drain_view(state: State, node: Node, reach: NamespaceScope) -> DrainView | None:
     progress = measure_drain_progress(state, node)
     if progress is None:
         return None
@@ -256,7 +256,7 @@ def drain_view(state: State, node: Node, reach: Reach) -> DrainView | None:
     return DrainView(progress.total, progress.total - len(progress.remaining), remaining, copies)
 
 
-def status_of(node: Node) -> str:
+def get_status(node: Node) -> str:
     """Return the node's status for API clients.
 
     For a ready node that accepts no new containers, the status names the reason.
@@ -291,7 +291,7 @@ def _resources(node: Node, member: MemberView | None) -> NodeResources:
     )
 
 
-SEE_CONTAINERS = Need(Access.VIEW, "containers:read")
+VIEW_CONTAINERS = RequiredPermission(Access.VIEW, "containers:read")
 Members = Mapping[str, MemberView]
 """The result of `ClusterView.members`. Call that only once per response, because it copies the member table."""
 
@@ -303,7 +303,7 @@ def node_item(state: State, cluster: ClusterView, members: Members, node: Node) 
         address=facts.address,
         api_port=facts.api_port,
         peer_port=facts.peer_port,
-        status=status_of(node),
+        status=get_status(node),
         message=node.status_message or (node.obstacle.message if node.obstacle is not None else ""),
         role="manager" if node.id in cluster.voters else "worker",
         leader=node.id == cluster.leader_id,
@@ -325,7 +325,7 @@ def _cloud_instance(state: State, node: Node) -> str | None:
     return next((machine.name for machine in machines if machine.node_id == node.id), None)
 
 
-def node_detail(state: State, cluster: ClusterView, node: Node, *, reach: Reach) -> NodeDetail:
+def node_detail(state: State, cluster: ClusterView, node: Node, *, reach: NamespaceScope) -> NodeDetail:
     """Return the detail view of a node.
 
     A node runs containers of all namespaces, so `containers` is filtered to the namespaces in `reach`.
@@ -337,7 +337,7 @@ def node_detail(state: State, cluster: ClusterView, node: Node, *, reach: Reach)
     return NodeDetail(
         **same_fields(_Node, item),
         containers=[
-            NodeContainer(task.id, task.name, status_word(state, task))
+            NodeContainer(task.id, task.name, display_status(state, task))
             for task in tasks
             if reach.holds(state.resolve_spec(task).namespace)
         ],
@@ -353,7 +353,7 @@ def node_detail(state: State, cluster: ClusterView, node: Node, *, reach: Reach)
     )
 
 
-def _list_devices(state: State, node: Node, reach: Reach) -> list[NodeDevice]:
+def _list_devices(state: State, node: Node, reach: NamespaceScope) -> list[NodeDevice]:
     holders = map_device_holders(state, node)
     shown = {
         unit: each for unit, each in holders.items() if reach.holds(state.resolve_spec(state.tasks[each]).namespace)
@@ -361,7 +361,7 @@ def _list_devices(state: State, node: Node, reach: Reach) -> list[NodeDevice]:
     return [NodeDevice(unit, unit in holders, shown.get(unit)) for unit in list_units(node.devices)]
 
 
-def _missing_paths(state: State, node: Node, reach: Reach) -> list[str]:
+def _missing_paths(state: State, node: Node, reach: NamespaceScope) -> list[str]:
     missing = [path for path, exists in node.host_paths.items() if not exists]
     if not missing:
         return []

@@ -7,7 +7,7 @@ from msgspec.structs import asdict
 
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.node import NodeStatus
-from consensus.model.node_pool import HOURS_A_MONTH, NodePool, NodePoolReport
+from consensus.model.node_pool import HOURS_PER_MONTH, NodePool, NodePoolReport
 from consensus.model.quantity import Duration
 from consensus.store.state import State
 
@@ -61,7 +61,7 @@ def node_pool_item(state: State, pool: NodePool) -> NodePoolItem:
         machines=len(nodes),
         ready=sum(node is not None and node.status is NodeStatus.READY for node in nodes),
         deleting=sum(machine.phase is MachinePhase.DELETING for machine in machines),
-        monthly_cost=None if price is None else round(price * HOURS_A_MONTH * len(nodes), 2),
+        monthly_cost=None if price is None else round(price * HOURS_PER_MONTH * len(nodes), 2),
         currency=report.currency,
         message=report.message,
     )

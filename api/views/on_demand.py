@@ -9,7 +9,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-class OnDemand(Mapping[K, V]):
+class LazyMapping(Mapping[K, V]):
     """A read-only mapping that computes each value on first access, and caches it.
 
     Used for views of the cluster state, from which most requests need only one entry.

@@ -52,9 +52,9 @@ def name_owner(state: State, kind: DelegateKind, key: str) -> str | None:
 
 def describe_owned(state: State, delegate: Delegate, now_s: float) -> OwnedItem:
     ownership = owners.find_ownership(state, delegate)
-    has_power = is_powerful = owners.is_powerful(delegate, ownership)
+    has_power = is_powerful = owners.is_privileged(delegate, ownership)
     if delegate.kind == "pipeline":
-        has_power = is_powerful or owners.may_use_power(state, state.pipelines[delegate.key], now_s)
+        has_power = is_powerful or owners.may_use_node_privileges(state, state.pipelines[delegate.key], now_s)
     grantor = ownership.node_power.by if has_power and ownership and ownership.node_power else None
     choosers = {} if ownership is None else owners.map_choosers(state, ownership)
     owner, granted_by = name_owner(state, delegate.kind, delegate.key), None if grantor is None else grantor.user_id

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from api.views.fields import same_fields
-from api.views.on_demand import OnDemand
+from api.views.on_demand import LazyMapping
 from api.views.owner import name_owner
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
@@ -83,7 +83,7 @@ class PipelineDetail(PipelineItem, frozen=True, kw_only=True):
 
 def last_runs(state: State) -> Mapping[str, PipelineRun]:
     """Return the newest run of each pipeline, keyed by pipeline name."""
-    return OnDemand(lambda name: next(reversed(runs_of(state, name)), None), lambda: state.pipelines)
+    return LazyMapping(lambda name: next(reversed(runs_of(state, name)), None), lambda: state.pipelines)
 
 
 def pipeline_item(state: State, row: Pipeline, last: PipelineRun | None) -> PipelineItem:

@@ -9,7 +9,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.pipeline_run import CaseCounts, Commit, Deployed, PipelineRun, PipelineRunStatus
-from consensus.queries.pipeline_turns import Turns
+from consensus.queries.pipeline_turns import TenantRunSlots
 from consensus.store.state import State
 
 
@@ -61,7 +61,7 @@ class PipelineRunItem(Struct, frozen=True, kw_only=True):
     node_id: str | None
 
 
-def message_of(state: State, run: PipelineRun) -> str:
+def describe_run_status(state: State, run: PipelineRun) -> str:
     node = state.nodes.get(run.node_id)
     if (
         run.status is PipelineRunStatus.RUNNING
@@ -75,7 +75,7 @@ def message_of(state: State, run: PipelineRun) -> str:
         return "waits for an earlier run"
     if reason := obstacle(state, run.namespace):
         return reason
-    if not Turns(state).may_begin(run):
+    if not TenantRunSlots(state).may_begin(run):
         return "waits for another run of its tenant, whose quota allows one at a time"
     return "waits for an available node"
 
@@ -105,7 +105,7 @@ def pipeline_run_item(state: State, run: PipelineRun) -> PipelineRunItem:
         tag=commit.tag or None,
         status=run.status.value,
         step=run.step,
-        message=message_of(state, run),
+        message=describe_run_status(state, run),
         steps=_steps(run),
         start_time=format_utc(run.created_at_s),
         end_time=None if run.ended_at_s is None else format_utc(run.ended_at_s),

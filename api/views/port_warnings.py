@@ -10,7 +10,7 @@ from consensus.queries.expected_ports import collect_declared_ports
 from consensus.store.state import State
 from runtime.health.port_verdict import describe_closed
 
-_STARTING_S = 10.0
+_STARTUP_GRACE_S = 10.0
 """The startup grace period before warning.
 
 A replica whose predecessor had no port counts as serving immediately, before its program has had time to listen.
@@ -31,7 +31,7 @@ def warn_of_closed_port(state: State, app: App, now_s: float) -> list[str]:
     if port is None or not tasks or any(task.status.ports is None or port in task.status.ports for task in tasks):
         return []
     task = min(tasks, key=lambda each: each.status.started_at_s or now_s)
-    if now_s - (task.status.started_at_s or now_s) < _STARTING_S or find_awaited_ports(state, task) is not None:
+    if now_s - (task.status.started_at_s or now_s) < _STARTUP_GRACE_S or find_awaited_ports(state, task) is not None:
         return []
     closed = describe_closed(task.name, [port], is_late=True)
     if others := task.status.ports:

@@ -13,7 +13,7 @@ from consensus.queries.previews import find_expiry_s
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
-_BY_RUN = {
+_STATUS_BY_RUN_STATUS = {
     PipelineRunStatus.SUCCESS: "deployed",
     PipelineRunStatus.FAILED: "failed",
     PipelineRunStatus.CANCELED: "canceled",
@@ -55,7 +55,7 @@ def describe_preview(state: State, row: Preview) -> PreviewItem:
     pipeline = find_stack_pipeline(state, row.id) if row.status == "active" else None
     if pipeline is not None and pipeline.preview_of is not None:
         run = runs_of(state, pipeline.name)[-1]
-        status, message, run_id = _BY_RUN.get(run.status, "deploying"), run.message, run.id
+        status, message, run_id = _STATUS_BY_RUN_STATUS.get(run.status, "deploying"), run.message, run.id
         port = "".join(pipeline.preview_of.url.removeprefix("https://").partition(":")[1:])
         domains = {domain for key in list_keys(state, "apps", row.id) for domain in state.apps[key].spec.domains}
         urls = sorted((f"https://{domain}{port}" for domain in domains), key=lambda url: (len(url), url))

@@ -11,10 +11,10 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.reboot import RebootStatus, Stage
 from consensus.queries.reboots import find_reboot
-from consensus.rights.reach import Reach
+from consensus.rights.reach import NamespaceScope
 from consensus.store.state import State
 
-_LONGEST_TIMEOUT_S = 7 * 86400.0
+_MAX_TIMEOUT_S = 7 * 86400.0
 
 
 class RebootBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -43,7 +43,7 @@ class RebootBody(Struct, frozen=True, forbid_unknown_fields=True):
         if twice := [node_id for node_id, count in Counter(self.nodes).items() if count > 1]:
             yield "nodes", f"expected each node once, got {twice[0][:80]!r} twice"
         try:
-            if not 1 <= duration_s(self.timeout) <= _LONGEST_TIMEOUT_S:
+            if not 1 <= duration_s(self.timeout) <= _MAX_TIMEOUT_S:
                 yield "timeout", f"expected a duration from 1s to 168h, got {self.timeout!r}"
         except ValueError as error:
             yield "timeout", str(error)
@@ -96,7 +96,7 @@ class RebootState(Struct, frozen=True):
     reboot: RebootProgress | None
 
 
-def make_reboot_state(state: State, reach: Reach) -> RebootState:
+def make_reboot_state(state: State, reach: NamespaceScope) -> RebootState:
     """Return the view of the reboot. `reach` is the set of the namespaces whose containers the user may see."""
     run = find_reboot(state)
     if run is None:

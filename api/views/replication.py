@@ -10,17 +10,17 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Setback, VolumeGroup, VolumePolicy
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.durable_responses import explain_missing_writes
 from consensus.queries.operations import describe_wait, find_move_conflict
 from consensus.queries.volume_groups import (
     explain_kept_apps,
     find_group,
     find_zone,
-    foresee_failover_problem,
     has_lost_writer,
     is_damaged,
     merge_policies,
+    predict_failover_problem,
 )
 from consensus.store.state import State
 from runtime.volumes.mirrors.services import MirrorStatus
@@ -162,7 +162,7 @@ def make_replication(
         return None
     policy = merge_policies(state, [volume.name] if group is None else group.volumes)
     if group is None:
-        return None if policy.copies == 1 else _make_uncopied(volume, policy)
+        return None if policy.copies == 1 else _make_unreplicated_view(volume, policy)
     copies = list_copies(state, group, read_rounds, with_zones=with_zones)
     tasks = (state.tasks[task_id] for name in group.volumes for task_id in users.get(name, ()))
     obstacle = _explain_manual_failover(group, policy, copies) or explain_kept_apps(state, tasks)
@@ -189,7 +189,7 @@ def make_replication(
     )
 
 
-def _make_uncopied(volume: Volume, policy: VolumePolicy) -> ReplicationView:
+def _make_unreplicated_view(volume: Volume, policy: VolumePolicy) -> ReplicationView:
     """Return the status of a volume that should be replicated but has no volume group yet.
 
     The leader creates the group only once the volume has data.
@@ -215,12 +215,12 @@ def list_copies(state: State, group: VolumeGroup, read_rounds: ReadRounds, *, wi
         return None if node is None else find_zone(node) or None
 
     is_lost, answers = has_lost_writer(state, group), read_rounds(group)
-    own = "unreachable" if is_away(state, group.writer) else "missing" if is_lost else "writing"
+    own = "unreachable" if is_lost_or_removed(state, group.writer) else "missing" if is_lost else "writing"
     copies = [VolumeCopyView(node_id=group.writer, zone=show_zone(group.writer), role="writer", state=own)]
     max_loss_s = merge_policies(state, group.volumes).max_loss_s
     for node_id in group.mirror_ids:
         status = None
-        if is_away(state, node_id):
+        if is_lost_or_removed(state, node_id):
             word = "unreachable"
         elif node_id not in answers:
             word = "unknown"
@@ -302,7 +302,7 @@ def _make_failed_move(setback: Setback | None) -> FailedMoveView | None:
 def _make_pending_failover(state: State, group: VolumeGroup) -> PendingFailoverView | None:
     if (failover := group.failover) is None:
         return None
-    problem = foresee_failover_problem(state, group)
+    problem = predict_failover_problem(state, group)
     return PendingFailoverView(
         since=format_utc(failover.since_s), ordered=failover.ordered, to=failover.to or None, problem=problem
     )

@@ -13,8 +13,8 @@ from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.copy_records import find_live_copy, is_away
-from consensus.queries.databases import map_confirmers
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
+from consensus.queries.databases import map_synchronous_nodes
 from consensus.queries.volume_groups import (
     awaits_pool_move,
     find_group,
@@ -45,7 +45,7 @@ def make_progress(state: State, volume: Volume, users: Iterable[Task]) -> Replic
     policy = merge_policies(state, together)
     if copy is None or copy.status == "new" or not policy.needs_pool:
         return None
-    if copy.status == "missing" or is_away(state, copy.node_id):
+    if copy.status == "missing" or is_lost_or_removed(state, copy.node_id):
         return ReplicationProgress("blocked", f"its data on node {copy.node_id} is not available")
     if group is not None and group.handover is not None and (task := find_initializing_user(state, group)):
         stage: Literal["blocked", "starting"] = "blocked" if task.failing else "starting"
@@ -61,24 +61,24 @@ def make_progress(state: State, volume: Volume, users: Iterable[Task]) -> Replic
         if group is None or len(group.mirrors) < policy.copies - 1:
             return ReplicationProgress("preparing", "choosing a node for its replica")
         # Check the nodes directly: the stack has a single alert for this, whose subject may be another volume.
-        away = [node_id for node_id in group.mirror_ids if is_away(state, node_id)]
+        away = [node_id for node_id in group.mirror_ids if is_lost_or_removed(state, node_id)]
         if len(group.mirrors) - len(away) < policy.copies - 1:
             return ReplicationProgress("blocked", f"node {away[0]}, which has its replica, is down")
         if progress := _observe_replicas(state, group):
             return progress
     new = (task for task in users if task.wanted and not (task.run or task.first_served_at_s or task.serving))
-    starting = [short(task.app) for task in new if not (task.has_completed or task.failing or task.lacks_place)]
+    starting = [short(task.app) for task in new if not (task.has_completed or task.failing or task.is_unschedulable)]
     return ReplicationProgress("starting", f"starting {min(starting)}") if starting else None
 
 
 def _observe_replicas(state: State, group: VolumeGroup) -> ReplicationProgress | None:
     for mirror in group.mirrors:
-        if not mirror.current and not is_away(state, mirror.node_id):
+        if not mirror.current and not is_lost_or_removed(state, mirror.node_id):
             late = _find_alert(state, AlertKind.COPY_LATE, live_id(group.volumes[0], mirror.node_id))
             return late or ReplicationProgress("syncing", f"replicating to node {mirror.node_id}")
     if group.fence == "wanted" and not group.unfenced:
         return ReplicationProgress("preparing", "enabling automatic failover")
-    for name, confirmer in map_confirmers(state, group).items():
+    for name, confirmer in map_synchronous_nodes(state, group).items():
         if not confirmer and state.apps[name].spec.replicas:
             waiting = ReplicationProgress("preparing", f"starting synchronous replication of {short(name)}")
             return _find_alert(state, AlertKind.COMMITS_UNCONFIRMED, name) or waiting

@@ -9,14 +9,14 @@ from consensus.encoding.timestamp import format_utc
 from consensus.log.features import STACK_STATES
 from consensus.model.restore import Restore, RestoreKind, RestoreStatus, VolumeRestore, VolumeSource
 from consensus.queries import restores
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.operations import describe_wait, find_restore_conflict
 from consensus.queries.restore_progress import observe_restore
 from consensus.queries.stack_deploys import find_row, is_migration
 from consensus.queries.undo import get_undo_s
 from consensus.store.state import State
 
-_MOST_NAMED = 3
+_MAX_LISTED_NAMES = 3
 
 
 class RestoreVolume(Struct, frozen=True, kw_only=True):
@@ -124,7 +124,7 @@ def _view_volume(row: Restore, volume: VolumeRestore) -> RestoreVolume:
 
 def _explain_wait(state: State, row: Restore) -> str:
     nodes = {each.node_id for each in row.volumes} | {each.node_id for each in row.paths}
-    if lost := sorted(each for each in nodes if each and is_away(state, each)):
+    if lost := sorted(each for each in nodes if each and is_lost_or_removed(state, each)):
         return f"waiting for node {_join(lost)}"
     if row.obstacle:
         return f"waiting to stop the stack, because {row.obstacle}"
@@ -174,8 +174,8 @@ def _explain_result(state: State, row: Restore, *, can_undo: bool) -> str:
 
 
 def _join(names: list[str]) -> str:
-    more = len(names) - _MOST_NAMED
-    return ", ".join(names[:_MOST_NAMED]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - _MAX_LISTED_NAMES
+    return ", ".join(names[:_MAX_LISTED_NAMES]) + (f" and {more} more" if more > 0 else "")
 
 
 def _has_failed_migration(state: State, row: Restore) -> bool:

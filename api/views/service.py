@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from api.views.container import health_word
+from api.views.container import display_health
 from consensus.encoding.timestamp import format_utc
 from consensus.model.health_check import HealthCheck
 from consensus.model.namespace import domain, short
@@ -92,7 +92,7 @@ class ServiceDetail(_Service, frozen=True, kw_only=True):
     health_check: ServiceHealthCheck | None
 
 
-def _places(state: State, service: Service, task: Task) -> Iterator[tuple[str | None, int | None]]:
+def _replica_addresses(state: State, service: Service, task: Task) -> Iterator[tuple[str | None, int | None]]:
     ports = state.apps[task.app].ports_in(service.name, state.resolve_spec(task))
     for number in dict.fromkeys(port.container_port for port in ports):
         yield task.status.ip_address, task.status.port_map.get(number, number)
@@ -104,7 +104,7 @@ def _apps(state: State, service: Service) -> list[str]:
     return sorted(state.apps_by_service.get(service.name, ()))
 
 
-def _given(service: Service) -> Iterator[tuple[str, int | None]]:
+def _static_addresses(service: Service) -> Iterator[tuple[str, int | None]]:
     for endpoint in service.endpoints:
         for port in service.ports:
             yield endpoint.ip_address, endpoint.port or (port.target if isinstance(port.target, int) else None)
@@ -137,9 +137,9 @@ def service_item(state: State, service: Service) -> ServiceItem:
             for app in apps
             for task in state.list_app_tasks(app)
             if is_endpoint(state, task, service.name)
-            for address, port in _places(state, service, task)
+            for address, port in _replica_addresses(state, service, task)
         ]
-        + [Endpoint(None, address, port) for address, port in _given(service)],
+        + [Endpoint(None, address, port) for address, port in _static_addresses(service)],
         load_balancing_strategy=service.load_balancing_strategy,
         created_at=format_utc(service.created_at_s),
     )
@@ -158,14 +158,17 @@ def service_detail(state: State, service: Service) -> ServiceDetail:
         apps=[short(app) for app in apps],
         endpoints=[
             EndpointDetail(
-                task.id, address, port, task.node_id, health_word(state, state.view_as_endpoint(task, service.name))
+                task.id, address, port, task.node_id, display_health(state, state.view_as_endpoint(task, service.name))
             )
             for app in apps
             for task in state.list_app_tasks(app)
             if task.wanted and task.status.state is TaskState.RUNNING
-            for address, port in _places(state, service, task)
+            for address, port in _replica_addresses(state, service, task)
         ]
-        + [EndpointDetail(None, address, port, None, Health.UNKNOWN.value) for address, port in _given(service)],
+        + [
+            EndpointDetail(None, address, port, None, Health.UNKNOWN.value)
+            for address, port in _static_addresses(service)
+        ],
         load_balancing_strategy=service.load_balancing_strategy,
         session_affinity=service.session_affinity,
         session_timeout=service.session_timeout,
@@ -173,13 +176,13 @@ def service_detail(state: State, service: Service) -> ServiceDetail:
         proxy_protocol=service.proxy_protocol,
         weights={short(app): weight for app, weight in service.weights.items()},
         created_at=format_utc(service.created_at_s),
-        health_check=_own_check(service.health_check)
+        health_check=_view_service_check(service.health_check)
         if service.health_check is not None
-        else (_health_check(checks[0]) if checks else None),
+        else (_view_app_check(checks[0]) if checks else None),
     )
 
 
-def _own_check(check: ServiceCheck) -> ServiceHealthCheck:
+def _view_service_check(check: ServiceCheck) -> ServiceHealthCheck:
     return ServiceHealthCheck(
         protocol=check.protocol,
         path=check.path if check.protocol in ("http", "https") else None,
@@ -192,7 +195,7 @@ def _own_check(check: ServiceCheck) -> ServiceHealthCheck:
     )
 
 
-def _health_check(check: HealthCheck) -> ServiceHealthCheck:
+def _view_app_check(check: HealthCheck) -> ServiceHealthCheck:
     http, probe = check.http, check.http or check.tcp or check.grpc
     others = {"tcp": check.tcp, "grpc": check.grpc}
     return ServiceHealthCheck(

@@ -17,13 +17,13 @@ from api.views.domain import make_url
 from api.views.durable_responses import DurabilityView, make_durability
 from api.views.fields import same_fields
 from api.views.job import JobItem, job_item, list_stack_jobs
-from api.views.on_demand import OnDemand
+from api.views.on_demand import LazyMapping
 from api.views.stack_cause import StackFailureCause, describe_stack_cause
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
 from api.views.stack_intent import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied
 from api.views.stack_layers import StackLayerData
 from api.views.stack_source import StackSource, describe_source
-from api.views.stack_summary import WELL, Observed, StackSummary, summarise_stack
+from api.views.stack_summary import HEALTHY_APP_STATUSES, StackSummary, SummaryInputs, summarise_stack
 from api.views.stack_topology import StackMember, describe_topology
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
@@ -33,7 +33,7 @@ from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import SETTINGS_SECRET
-from consensus.queries.domain_health import describe_trouble, list_lasting_troubles
+from consensus.queries.domain_health import describe_domain_problem, list_persistent_problems
 from consensus.queries.first_start import find_proven_at_s
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_namespaces
@@ -119,13 +119,13 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     topology: list[StackMember] = field(default_factory=list)
 
 
-_MOST_URLS = 10
-_MEMBERS = (lookups.APPS_BY_STACK, lookups.JOBS_BY_STACK, lookups.GIT_STACKS, lookups.UNSWITCHED_ADOPTIONS)
-_UNDER_WAY = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
+_MAX_URLS = 10
+_MEMBER_LOOKUPS = (lookups.APPS_BY_STACK, lookups.JOBS_BY_STACK, lookups.GIT_STACKS, lookups.UNSWITCHED_ADOPTIONS)
+_IN_PROGRESS_STATUSES = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
 def list_stack_names(state: State) -> list[str]:
-    names = {name for lookup in _MEMBERS for name in state.list_terms(lookup)}
+    names = {name for lookup in _MEMBER_LOOKUPS for name in state.list_terms(lookup)}
     return sorted(
         names.union(name for name in state.stack_states if name not in names and has_only_settings(state, name))
     )
@@ -133,7 +133,7 @@ def list_stack_names(state: State) -> list[str]:
 
 def has_members(state: State, stack: str) -> bool:
     """Return whether the stack has apps, jobs, a git repository, or an unfinished Compose project adoption."""
-    return any(state.get_members(lookup, stack) for lookup in _MEMBERS)
+    return any(state.get_members(lookup, stack) for lookup in _MEMBER_LOOKUPS)
 
 
 def has_only_settings(state: State, stack: str) -> bool:
@@ -156,7 +156,7 @@ def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
         apps = [state.apps[key] for key in state.find(lookups.APPS_BY_STACK, name)]
         return apps if has_members(state, name) or has_only_settings(state, name) else None
 
-    return OnDemand(find, lambda: list_stack_names(state))
+    return LazyMapping(find, lambda: list_stack_names(state))
 
 
 def find_files_secret(state: State, stack: str) -> Secret | None:
@@ -183,7 +183,7 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
         if deployment.status is DeploymentStatus.FAILED and not has_failed:
             # The failure was dismissed, and the app has the new version. Only its replicas show whether that works.
             return False
-        if deployment.created_at_s >= stored_at_s or deployment.status in _UNDER_WAY:
+        if deployment.created_at_s >= stored_at_s or deployment.status in _IN_PROGRESS_STATUSES:
             return True
         # A deploy does not interrupt a running deployment whose target also matches the new files.
         ended_later = deployment.completed_at_s is None or deployment.completed_at_s > stored_at_s
@@ -199,7 +199,7 @@ def _decide_status(
 
     An app with zero replicas in its Compose file is in its desired state. An app that a user has stopped is not.
     """
-    if unwell := [each for each in statuses if each not in WELL]:
+    if unwell := [each for each in statuses if each not in HEALTHY_APP_STATUSES]:
         return unwell[0]
     is_paused = any(job.is_paused for job in jobs)
     is_scheduled = any(job.spec.schedule and not job.spec.suspended for job in jobs)
@@ -288,8 +288,8 @@ class StackView:
 
     @cached_property
     def message(self) -> str:
-        troubles = (each for app in self._apps for each in list_lasting_troubles(self._state, app.name))
-        return next((describe_trouble(*each) for each in troubles), "")
+        troubles = (each for app in self._apps for each in list_persistent_problems(self._state, app.name))
+        return next((describe_domain_problem(*each) for each in troubles), "")
 
     @cached_property
     def updated_at(self) -> str:
@@ -308,7 +308,7 @@ class StackView:
     @cached_property
     def urls(self) -> list[str]:
         routes = (route for app in self._apps for route in app.spec.routes if route.redirect is None)
-        return [make_url(self._state, route) for route in islice(routes, _MOST_URLS)]
+        return [make_url(self._state, route) for route in islice(routes, _MAX_URLS)]
 
     @cached_property
     def protection(self) -> Protection:
@@ -352,7 +352,9 @@ class StackView:
 
     @cached_property
     def summary(self) -> StackSummary:
-        return summarise_stack(self._state, Observed(**same_fields(Observed, self)), self._now_s, self._watch_s)
+        return summarise_stack(
+            self._state, SummaryInputs(**same_fields(SummaryInputs, self)), self._now_s, self._watch_s
+        )
 
     @cached_property
     def _adoption(self) -> StackDeploy | None:

@@ -19,7 +19,7 @@ from consensus.model.missing_database import (
 from consensus.model.namespace import short
 from consensus.model.remedies import CANNOT_RUN_IMAGE, suggest_correction, suggest_remedy
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
-from consensus.queries.domain_health import list_lasting_troubles
+from consensus.queries.domain_health import list_persistent_problems
 from consensus.queries.root_causes import (
     UNSUCCESSFUL,
     RootCause,
@@ -229,7 +229,7 @@ def _observe_site(state: State, stack: str) -> Site:
     ]
     if not any(served):
         return "down" if served else "none"
-    has_trouble = any(any(list_lasting_troubles(state, app.name)) for app in apps)
+    has_trouble = any(any(list_persistent_problems(state, app.name)) for app in apps)
     return "serving" if all(served) and not has_trouble else "degraded"
 
 

@@ -28,7 +28,7 @@ from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 
-_MOST_NAMED = 3
+_MAX_LISTED_NAMES = 3
 
 
 class StackDeploySummary(Struct, frozen=True, kw_only=True):
@@ -289,6 +289,6 @@ def _explain(state: State, row: StackDeploy, services: Sequence[ServiceProgress]
         awaited = ["its client to send the last stage"]
     elif not awaited and (row.has_deferred_changes or not services):
         awaited = list(find_step_blockers(state, row).awaited)
-    more = f" and {len(awaited) - _MOST_NAMED} more" if len(awaited) > _MOST_NAMED else ""
-    waiting = f"waiting for {', '.join(awaited[:_MOST_NAMED])}{more}" if awaited else ""
+    more = f" and {len(awaited) - _MAX_LISTED_NAMES} more" if len(awaited) > _MAX_LISTED_NAMES else ""
+    waiting = f"waiting for {', '.join(awaited[:_MAX_LISTED_NAMES])}{more}" if awaited else ""
     return "; ".join(filter(None, (row.message, waiting)))

@@ -8,7 +8,7 @@ from typing import Literal
 from msgspec import Struct
 
 from api.views.container import time_or_none
-from api.views.pipeline_run import message_of
+from api.views.pipeline_run import describe_run_status
 from api.views.restore import view_restore
 from api.views.stack_deploy import StackDeployChange, deploy_item
 from consensus.encoding.timestamp import format_utc
@@ -32,19 +32,19 @@ EntryStatus = Literal[
     "cancelled",
     "superseded",
 ]
-_OF_DEPLOYS: dict[StackDeployStatus, EntryStatus] = {
+_STATUS_BY_DEPLOY_STATUS: dict[StackDeployStatus, EntryStatus] = {
     StackDeployStatus.ROLLING_BACK: "rolling_back",
     StackDeployStatus.SUCCEEDED: "succeeded",
     StackDeployStatus.ROLLED_BACK: "rolled_back",
     StackDeployStatus.FAILED: "failed",
     StackDeployStatus.SUPERSEDED: "superseded",
 }
-_OF_RESTORES: dict[RestoreStatus, EntryStatus] = {
+_STATUS_BY_RESTORE_STATUS: dict[RestoreStatus, EntryStatus] = {
     RestoreStatus.SUCCEEDED: "succeeded",
     RestoreStatus.FAILED: "failed",
     RestoreStatus.CANCELLED: "cancelled",
 }
-_OF_RUNS: dict[PipelineRunStatus, EntryStatus] = {
+_STATUS_BY_RUN_STATUS: dict[PipelineRunStatus, EntryStatus] = {
     PipelineRunStatus.FAILED: "failed",
     PipelineRunStatus.CANCELED: "cancelled",
 }
@@ -127,7 +127,7 @@ def _describe_deploy(
         id=str(row.number),
         number=str(row.number),
         kind="rollback" if is_rollback else "deploy",
-        status=_OF_DEPLOYS.get(row.status, "deploying"),
+        status=_STATUS_BY_DEPLOY_STATUS.get(row.status, "deploying"),
         title=title,
         message=item.message or of_run,
         is_final=item.is_final,
@@ -156,7 +156,7 @@ def _describe_restore(state: State, row: Restore, number: str) -> StackHistoryEn
         id=number,
         number=number,
         kind=_KINDS.get(row.kind, "restore"),
-        status=_OF_RESTORES.get(row.status, "restoring"),
+        status=_STATUS_BY_RESTORE_STATUS.get(row.status, "restoring"),
         title=title if row.source.stack == row.stack else f"{title} of stack {row.source.stack}",
         message=item.message,
         is_final=item.is_final,
@@ -176,9 +176,9 @@ def _describe_build(state: State, run: PipelineRun, number: str | None) -> Stack
         id=number or run.id,
         number=number,
         kind="build",
-        status=_OF_RUNS.get(run.status, "building"),
+        status=_STATUS_BY_RUN_STATUS.get(run.status, "building"),
         title="the newest commit" if commit is None else f"commit {commit.hash[:10]} {commit.message}".rstrip(),
-        message=message_of(state, run) or ("" if run.status.ended else f"at the step {run.step}"),
+        message=describe_run_status(state, run) or ("" if run.status.ended else f"at the step {run.step}"),
         is_final=run.status.ended,
         author=None if commit is None else commit.author or None,
         created_at=format_utc(run.created_at_s),

@@ -18,7 +18,7 @@ from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import Unapplied
 from consensus.queries.data_holds import explain_hold, is_held
-from consensus.queries.git_stacks import find_stack_pipeline, find_wanted_run, list_newest_runs, map_rotated_secrets
+from consensus.queries.git_stacks import find_desired_run, find_stack_pipeline, list_newest_runs, map_rotated_secrets
 from consensus.queries.restores import list_restores
 from consensus.queries.stack_deploys import find_row, list_deploys
 from consensus.queries.stack_rendering import find_rendering
@@ -71,7 +71,7 @@ def describe_unapplied(state: State, stack: str, *, shows_variables: bool) -> li
         for each in list_unserved_domains(state, stack)
     )
     others = [] if rendering is None else [each for each in rendering.unapplied if each.kind != "domain"]
-    rotated = {} if pipeline is None else map_rotated_secrets(state, pipeline, _find_read_at_s(state, pipeline))
+    rotated = {} if pipeline is None else map_rotated_secrets(state, pipeline, _find_secrets_read_at_s(state, pipeline))
     remedy = f"{name_deploy_command(state, stack)} deploys it" if others or rotated else ""
     for each in others:
         if each.kind in ("service", "volume"):
@@ -106,7 +106,7 @@ def describe_manual_changes(state: State, stack: str, *, shows_variables: bool) 
 
 def _describe_commit(state: State, pipeline: Pipeline) -> Iterator[StackUnapplied]:
     """Yield the newest commit if it is not deployed, and no pipeline run is about to deploy it."""
-    runs, run, running = list_newest_runs(state, pipeline), find_wanted_run(state, pipeline), pipeline.running_commit
+    runs, run, running = list_newest_runs(state, pipeline), find_desired_run(state, pipeline), pipeline.running_commit
     if not runs or not all(each.status.ended for each in runs):
         return
     trigger, wanted = (
@@ -126,7 +126,7 @@ def _describe_commit(state: State, pipeline: Pipeline) -> Iterator[StackUnapplie
     yield StackUnapplied(kind="commit", name=wanted, message=f"{subject} is not deployed, because {cause}")
 
 
-def _find_read_at_s(state: State, pipeline: Pipeline) -> float:
+def _find_secrets_read_at_s(state: State, pipeline: Pipeline) -> float:
     """Return when the running version read the secrets that its variables name, or infinity if nothing runs.
 
     A settings-only deploy rereads them only if the stack's source still refers to them. A rollback uses the values of

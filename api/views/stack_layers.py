@@ -40,12 +40,12 @@ class StackLayerData(Struct, frozen=True, kw_only=True):
 
 def describe_layer_data(state: State, app: App, found: Sequence[LayerData]) -> StackLayerData:
     name = short(app.name)
-    loss = f"{name} has {name_data(found)} outside a volume; the next deploy or restart deletes this data"
+    loss = f"{name} has {describe_data_paths(found)} outside a volume; the next deploy or restart deletes this data"
     paths = [each.path for each in found]
-    return StackLayerData(service=name, paths=paths, message=f"{loss}. {advise(state, app, found)}")
+    return StackLayerData(service=name, paths=paths, message=f"{loss}. {advise_persisting_data(state, app, found)}")
 
 
-def name_data(found: Sequence[LayerData]) -> str:
+def describe_data_paths(found: Sequence[LayerData]) -> str:
     return ", ".join(f"{'the database' if each.kind == 'database' else 'uploads in'} {each.path}" for each in found)
 
 
@@ -55,7 +55,7 @@ def find_new_path(database: LayerData) -> str:
     return posixpath.join(folder, _DATABASE_FOLDER, name)
 
 
-def advise(state: State, app: App, found: Sequence[LayerData]) -> str:
+def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -> str:
     """Return the steps that move the data onto volumes.
 
     All volumes are added in a single `set` command, because that command replaces the container.

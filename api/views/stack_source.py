@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 
 from api.views.build_changes import BuildChange
 from api.views.owner import name_owner
-from api.views.pipeline_run import message_of
+from api.views.pipeline_run import describe_run_status
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import Name
@@ -131,7 +131,7 @@ class StackSource(Struct, frozen=True, kw_only=True):
 
 def _describe_run(state: State, run: PipelineRun) -> StackRun:
     commit_hash = None if run.commit is None else run.commit.hash or None
-    message = message_of(state, run)
+    message = describe_run_status(state, run)
     return StackRun(
         id=run.id,
         number=run.number,

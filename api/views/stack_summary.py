@@ -21,7 +21,7 @@ from consensus.queries.unserved_domains import name_deploy_command
 from consensus.store.state import State
 
 Tone = Literal["good", "busy", "warning", "bad", "quiet"]
-WELL = ("running", "completed", "scaled_down")
+HEALTHY_APP_STATUSES = ("running", "completed", "scaled_down")
 """The app statuses that indicate no problem."""
 _STOPPED = {"scaled_down": "all services are stopped", "partly_stopped": "some services are stopped"}
 _RESERVATIONS = {
@@ -58,7 +58,7 @@ class StackSummary(Struct, frozen=True, kw_only=True):
     reason: str = ""
 
 
-class Observed(Struct, frozen=True, kw_only=True):
+class SummaryInputs(Struct, frozen=True, kw_only=True):
     """The fields of a stack's view that are needed, together with its history, to compute its summary."""
 
     name: str
@@ -70,12 +70,12 @@ class Observed(Struct, frozen=True, kw_only=True):
     unapplied: Sequence[StackUnapplied]
 
 
-def summarise_stack(state: State, stack: Observed, now_s: float, watch_s: float) -> StackSummary:
+def summarise_stack(state: State, stack: SummaryInputs, now_s: float, watch_s: float) -> StackSummary:
     entries = list_entries(state, stack.name)
     if (active := _find_active(entries)) is not None:
         item = _describe_once(state, active, now_s, watch_s)
         verb = "is being rolled back" if item.status == "rolling_back" else "is in progress"
-        summary = _make(item.status, "busy", f"{_name(item)} {verb}{_give_reason(item)}", item)
+        summary = _make_summary(item.status, "busy", f"{_name(item)} {verb}{_give_reason(item)}", item)
         return replace(summary, headline=_make_sentence(f"{_name_briefly(item)} {verb}"))
     newest = _describe_once(state, entries[-1], now_s, watch_s) if entries else None
     failed = newest if newest is not None and newest.status in ("failed", "rolled_back") else None
@@ -86,7 +86,7 @@ def summarise_stack(state: State, stack: Observed, now_s: float, watch_s: float)
     cause = None if entry is None or is_past else explain_entry(state, entry)
     if cause is not None and failed is newest:
         stack = replace(stack, services=[_mark_blocked(each, cause.blocked) for each in stack.services])
-    summary = _add_unapplied(_summarise_settled(state, stack, failed), stack)
+    summary = _add_unapplied(_summarise_idle_stack(state, stack, failed), stack)
     reason = cause.message if cause is not None and summary.entry is not None else summary.reason
     headline = _write_headline(state, stack, summary, None if is_past else failed)
     return replace(summary, headline=_make_sentence(headline), reason=reason)
@@ -105,12 +105,12 @@ def _mark_blocked(service: AppItem, blocked: Sequence[str]) -> AppItem:
     return replace(service, status="blocked") if service.name in blocked and service.status == "deploying" else service
 
 
-def _write_headline(state: State, stack: Observed, summary: StackSummary, failed: StackHistoryEntry | None) -> str:
+def _write_headline(state: State, stack: SummaryInputs, summary: StackSummary, failed: StackHistoryEntry | None) -> str:
     if failed is not None and summary.entry == failed.id:
         return f"{_name_briefly(failed)} failed{' and was rolled back' * (failed.status == 'rolled_back')}"
     if summary.status in _STOPPED:
         return _STOPPED[summary.status]
-    if unwell := [each for each in stack.services if each.status not in WELL]:
+    if unwell := [each for each in stack.services if each.status not in HEALTHY_APP_STATUSES]:
         if len(unwell) == 1:
             return f"service {unwell[0].name} {_describe_status(unwell[0].status)}"
         return f"{len(unwell)} of {len(stack.services)} services are not ready"
@@ -129,7 +129,7 @@ def _make_sentence(text: str) -> str:
     return f"{text[0].upper()}{text[1:]}."
 
 
-def _find_failed_run(stack: Observed, entries: Sequence[Entry]) -> Entry | None:
+def _find_failed_run(stack: SummaryInputs, entries: Sequence[Entry]) -> Entry | None:
     """Return the history entry of the newest pipeline run if it failed, unless a user has since rolled back."""
     run = None if stack.source is None or stack.source.rolled_back else stack.source.last_run
     if run is None or run.status != "failed" or run.deployed_by:
@@ -137,7 +137,7 @@ def _find_failed_run(stack: Observed, entries: Sequence[Entry]) -> Entry | None:
     return next((entry for entry in reversed(entries) if entry.run is not None and entry.run.id == run.id), None)
 
 
-def _add_unapplied(summary: StackSummary, stack: Observed) -> StackSummary:
+def _add_unapplied(summary: StackSummary, stack: SummaryInputs) -> StackSummary:
     """Add the stack's first unapplied change to the summary. A `running` status then becomes `unapplied`."""
     # The `rolled_back` summary already says which commit runs, and how to deploy the newest.
     lacking = [each for each in stack.unapplied if (each.kind, summary.status) != ("commit", "rolled_back")]
@@ -146,16 +146,16 @@ def _add_unapplied(summary: StackSummary, stack: Observed) -> StackSummary:
     more = f"; `hivemind stack info {stack.name}` lists {len(lacking) - 1} more" * (len(lacking) > 1)
     if summary.status != "running":
         return replace(summary, message=f"{summary.message}; {lacking[0].message}{more}")
-    return _make("unapplied", "warning", f"{summary.message}, but {lacking[0].message}{more}")
+    return _make_summary("unapplied", "warning", f"{summary.message}, but {lacking[0].message}{more}")
 
 
-def _summarise_settled(state: State, stack: Observed, failed: StackHistoryEntry | None) -> StackSummary:
+def _summarise_idle_stack(state: State, stack: SummaryInputs, failed: StackHistoryEntry | None) -> StackSummary:
     if stack.status in _STOPPED and not (failed and failed.restore):
-        return _make(
+        return _make_summary(
             stack.status, "quiet", f"{_STOPPED[stack.status]}; `hivemind stack start {stack.name}` starts them"
         )
     if stack.status != "running":
-        return _explain_trouble(stack, failed)
+        return _summarise_not_running(stack, failed)
     version = _name_version(state, stack)
     if failed is not None:
         status = "deploy_failed" if failed.restore is None else "restore_failed"
@@ -164,10 +164,10 @@ def _summarise_settled(state: State, stack: Observed, failed: StackHistoryEntry 
         running = f"{version} is running" if is_unchanged else "the services are running"
         is_named = not failed.run_id or any(each.kind == "commit" for each in stack.unapplied)
         retry = "" if is_named else f"; {name_deploy_command(state, stack.name)} runs the pipeline again"
-        return _make(status, "bad", f"{running}, but {_describe_failure(failed)}{retry}", failed)
+        return _make_summary(status, "bad", f"{running}, but {_describe_failure(failed)}{retry}", failed)
     if stack.failed_updates:
-        return _make("deploy_failed", "bad", f"the update of {_join(stack.failed_updates)} failed")
-    return _compare_with_repository(state, stack, version) or _make("running", "good", f"{version} is running")
+        return _make_summary("deploy_failed", "bad", f"the update of {_join(stack.failed_updates)} failed")
+    return _compare_with_repository(state, stack, version) or _make_summary("running", "good", f"{version} is running")
 
 
 def _find_active(entries: Sequence[Entry]) -> Entry | None:
@@ -179,39 +179,43 @@ def _find_active(entries: Sequence[Entry]) -> Entry | None:
     return min(active, key=lambda each: (not isinstance(each.row, Restore), each.position is None), default=None)
 
 
-def _explain_trouble(stack: Observed, failed: StackHistoryEntry | None) -> StackSummary:
-    unwell = [f"{each.name} {_describe_status(each.status)}" for each in stack.services if each.status not in WELL]
+def _summarise_not_running(stack: SummaryInputs, failed: StackHistoryEntry | None) -> StackSummary:
+    unwell = [
+        f"{each.name} {_describe_status(each.status)}"
+        for each in stack.services
+        if each.status not in HEALTHY_APP_STATUSES
+    ]
     facts = [_join(unwell), stack.message, "" if failed is None else _describe_failure(failed)]
     tone: Tone = "bad" if failed or stack.status in ("failed", "degraded") else "busy" if unwell else "quiet"
     empty = "nothing is deployed yet"
     if stack.source is None and stack.status == "empty":
         empty += f"; its first deploy gets the saved settings, and `hivemind stack rm {stack.name}` deletes them"
-    return _make(stack.status, tone, "; ".join(filter(None, facts)) or empty, failed)
+    return _make_summary(stack.status, tone, "; ".join(filter(None, facts)) or empty, failed)
 
 
 def _describe_status(status: str) -> str:
     return "has failed" if status == "failed" else f"is {status.replace('_', ' ')}"
 
 
-def _compare_with_repository(state: State, stack: Observed, version: str) -> StackSummary | None:
+def _compare_with_repository(state: State, stack: SummaryInputs, version: str) -> StackSummary | None:
     if (source := stack.source) is None:
         return None
     remedy = f"the next push or {name_deploy_command(state, stack.name)} deploys the newest commit"
     if source.poll_error:
         reason = "the repository cannot be read: " + source.poll_error.partition("\n")[0]
-        return replace(_make("unreadable", "bad", f"{version} is running, but {reason}"), reason=reason)
+        return replace(_make_summary("unreadable", "bad", f"{version} is running, but {reason}"), reason=reason)
     if source.rolled_back:
-        return _make("rolled_back", "warning", f"{version} is running after a rollback or restore; {remedy}")
+        return _make_summary("rolled_back", "warning", f"{version} is running after a rollback or restore; {remedy}")
     if source.drifted:
         changed = _join([each.name for each in source.drift])
-        return _make("drifted", "warning", f"{version} is running, with manual changes to {changed}; {remedy}")
+        return _make_summary("drifted", "warning", f"{version} is running, with manual changes to {changed}; {remedy}")
     if source.ignored_file is not None:
         reason = source.ignored_file.describe(stack.name)
-        return replace(_make("running", "warning", f"{version} is running, but {reason}"), reason=reason)
+        return replace(_make_summary("running", "warning", f"{version} is running, but {reason}"), reason=reason)
     return None
 
 
-def _name_version(state: State, stack: Observed) -> str:
+def _name_version(state: State, stack: SummaryInputs) -> str:
     current = find_current_deploy(state, stack.name)
     commit = stack.source and stack.source.commit_hash
     if current is not None and current.source.settings and stack.source and stack.source.commit_hash is None:
@@ -239,5 +243,5 @@ def _join(names: Sequence[str]) -> str:
     return ", ".join(names[:_MAX_NAMED]) + more
 
 
-def _make(status: str, tone: Tone, text: str, item: StackHistoryEntry | None = None) -> StackSummary:
+def _make_summary(status: str, tone: Tone, text: str, item: StackHistoryEntry | None = None) -> StackSummary:
     return StackSummary(status=status, tone=tone, message=text, entry=None if item is None else item.id)

@@ -12,12 +12,12 @@ from api.views.replication import ReplicationView
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.backup import BackupSchedule
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.queries.addresses import list_candidates
-from consensus.queries.databases import find_confirmer, list_volume_databases
+from consensus.queries.databases import find_synchronous_node, list_volume_databases
 from consensus.queries.protection import find_best_schedule, list_app_volumes, list_data_volumes
 from consensus.queries.recovery import Recovery, find_recovery
 from consensus.queries.stack_backups import find_last_point, is_excluded
@@ -65,12 +65,12 @@ class Survival(Struct, frozen=True, kw_only=True):
     fates: list[Fate]
 
 
-def sum_up(fates: Sequence[Fate]) -> Survival:
+def summarise_failure_impact(fates: Sequence[Fate]) -> Survival:
     ordered = sorted(fates, key=lambda each: (_ORDER.index(each.outcome), each.node_id))
     return Survival(outcome=ordered[0].outcome if ordered else "survives", fates=ordered)
 
 
-def list_holders(state: State, apps: Sequence[App]) -> set[str]:
+def list_hosting_nodes(state: State, apps: Sequence[App]) -> set[str]:
     """Return the nodes that hold replicas or data of the apps."""
     of_tasks = {task.node_id for app in apps for task in state.list_app_tasks(app.name) if _is_replica(task)}
     of_volumes = {volume.node_id for app in apps for volume in list_app_volumes(state, app)}
@@ -81,7 +81,7 @@ def _is_replica(task: Task) -> bool:
     return task.wanted and not task.run and not task.has_completed
 
 
-class MachineLoss:
+class NodeFailureImpact:
     """Evaluates the impact of permanently losing the node `node_id`.
 
     Args:
@@ -106,7 +106,7 @@ class MachineLoss:
         self._others = {node.id for node in state.nodes.values() if node.status is NodeStatus.READY} - {node_id}
         self.keeps_quorum = 2 * len(self._others.intersection(voters)) > len(voters)
 
-    def list_fates(self, apps: Sequence[App], volumes: Sequence[Volume] = ()) -> Iterator[Fate]:
+    def list_impacts(self, apps: Sequence[App], volumes: Sequence[Volume] = ()) -> Iterator[Fate]:
         """Yield the impact on the quorum, and on the node's replicas and volumes of `apps`.
 
         `volumes` lists additional volumes to evaluate.
@@ -117,10 +117,10 @@ class MachineLoss:
         data = {
             each.name: each for each in (*volumes, *(v for app in apps for v in list_app_volumes(self._state, app)))
         }
-        yield from (self._judge_volume(each) for _, each in sorted(data.items()) if each.node_id == self._node_id)
-        yield from filter(None, map(self._judge_app, apps))
+        yield from (self._evaluate_volume(each) for _, each in sorted(data.items()) if each.node_id == self._node_id)
+        yield from filter(None, map(self._evaluate_app, apps))
 
-    def judge_domains(self) -> Fate:
+    def evaluate_domains(self) -> Fate:
         """Return the impact on domains.
 
         It may be `unknown`, because the cluster does not know which nodes the DNS records point to.
@@ -139,13 +139,13 @@ class MachineLoss:
             outcome, message, remedy = "moves", f"domains that point to {min(floating)} move with that address", ""
         return Fate(node_id=self._node_id, kind="domains", outcome=outcome, message=message, remedy=remedy)
 
-    def _judge_app(self, app: App) -> Fate | None:
+    def _evaluate_app(self, app: App) -> Fate | None:
         tasks = [task for task in self._state.list_app_tasks(app.name) if _is_replica(task)]
         here = [task for task in tasks if task.node_id == self._node_id]
         if not here:
             return None
         serving = sum(task.node_id != self._node_id and self._state.serves(task) for task in tasks)
-        outcome, message, remedy = self._judge_move(app, here[0])
+        outcome, message, remedy = self._evaluate_rescheduling(app, here[0])
         if serving:
             outcome, message, remedy = (
                 "survives",
@@ -162,15 +162,15 @@ class MachineLoss:
             remedy=remedy,
         )
 
-    def _judge_move(self, app: App, task: Task) -> tuple[Outcome, str, str]:
+    def _evaluate_rescheduling(self, app: App, task: Task) -> tuple[Outcome, str, str]:
         """Return the outcome, message and remedy for a replica, assuming that it is the app's only one."""
-        state, argument = self._state, in_command(app.name, app.spec.namespace)
+        state, argument = self._state, format_for_command(app.name, app.spec.namespace)
         anonymous = {mount.volume for mount in list_anonymous_mounts(state, task)}
         mounted = (state.volumes.get(mount.name) for mount in state.resolve_spec(task).all_volumes)
         tied = [each for each in mounted if each is not None and each.is_bound and each.name not in anonymous]
         stuck = next((each for each in tied if not self._fails_over(each)), None)
         if stuck is not None:
-            return "waits", f"it waits for its data in volume {short(stuck.name)}", self._advise_copies(stuck)
+            return "waits", f"it waits for its data in volume {short(stuck.name)}", self._advise_replication(stuck)
         if not self.keeps_quorum:
             return "waits", "it is not moved without a leader", _ADD_NODES
         if tied:
@@ -200,8 +200,8 @@ class MachineLoss:
         """Return whether the volume is a named local volume, as opposed to a replica's anonymous volume."""
         return volume.type == "local" and not self._state.get_members(lookups.APP_VOLUMES_BY_VOLUME, volume.name)
 
-    def _advise_copies(self, volume: Volume) -> str:
-        argument, copies = in_command(volume.name, volume.namespace), self._find_copies(volume)
+    def _advise_replication(self, volume: Volume) -> str:
+        argument, copies = format_for_command(volume.name, volume.namespace), self._find_copies(volume)
         if not self._is_named(volume):
             return "keep the data in a named volume, which can be replicated and backed up"
         if len(self._others) < 2 or not self.keeps_quorum:
@@ -210,7 +210,7 @@ class MachineLoss:
             return f"replicate it to another node: `hivemind volume update {argument} --copies 2`"
         return f"fix what blocks its failover: {copies.manual_because}; see `hivemind volume info {argument}`"
 
-    def _judge_volume(self, volume: Volume) -> Fate:
+    def _evaluate_volume(self, volume: Volume) -> Fate:
         copies, schedule = self._find_copies(volume), find_best_schedule(self._state, volume.name)
         recovery = find_recovery(self._state, volume, without_node=True)
         schedule = schedule if recovery is None else recovery.schedule
@@ -222,18 +222,18 @@ class MachineLoss:
             outcome, remedy = "moves", backups
             message = f"a replica takes over, and lacks at most the last {copies.max_loss:g} s"
             databases = list_volume_databases(self._state, volume.name)
-            if names := [short(each.app) for each in databases if find_confirmer(self._state, each)]:
+            if names := [short(each.app) for each in databases if find_synchronous_node(self._state, each)]:
                 message = f"a replica takes over, and database {', '.join(names)} loses no acknowledged commit"
             elif (durability := make_durability(self._state, volume.namespace)) and durability.state == "active":
                 message += ", but no write that a durable response has acknowledged"
         elif copies is not None and any(
             each.role == "copy" and each.state in ("ready", "late") for each in copies.copies
         ):
-            outcome, remedy = "waits", self._advise_copies(volume)
+            outcome, remedy = "waits", self._advise_replication(volume)
             message = f"a replica has the data, but must be promoted: {copies.manual_because or 'there is no leader'}"
         else:
             outcome = "lost"
-            remedy = backups if good is None and len(self._others) < 2 else self._advise_copies(volume)
+            remedy = backups if good is None and len(self._others) < 2 else self._advise_replication(volume)
             message = _describe_loss(recovery)
         return Fate(
             node_id=self._node_id,
@@ -253,7 +253,7 @@ class MachineLoss:
         Replication does not protect against a deleted table, so a replicated volume needs backups too.
         """
         if volume.type != "local":
-            return self._advise_copies(volume)
+            return self._advise_replication(volume)
         if schedule is None:
             if self._state.backup_policy is None:
                 return "set up backups: `hivemind backup init LOCATION --passphrase-file FILE`"
@@ -261,7 +261,7 @@ class MachineLoss:
                 return "it is excluded from backups: `hivemind backup set --help` shows how to include it"
             has_backup = find_last_point(self._state, volume) is not None
             return "" if has_backup else f"make its first backup: `hivemind backup run {volume.namespace}`"
-        argument = in_command(schedule.name, volume.namespace)
+        argument = format_for_command(schedule.name, volume.namespace)
         if schedule.last_good is None:
             return f"make its first backup: `hivemind volume backup-schedule run {argument}`"
         is_proved = schedule.last_verification is not None and not schedule.last_verification.error

@@ -9,7 +9,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.config_file import ConfigFile, ConfigVersion
 from consensus.model.namespace import short
 from consensus.model.secret import Secret, SecretVersion
-from consensus.model.urls import without_login
+from consensus.model.urls import without_credentials
 from consensus.model.versions import HELM_KIND, Versioned, version_id
 from consensus.queries import data_uses
 from consensus.store.state import State
@@ -98,14 +98,14 @@ class VersionItem(Struct, frozen=True, kw_only=True):
     in_use: bool
 
 
-def _common(row: Versioned) -> dict[str, object]:
+def _common_fields(row: Versioned) -> dict[str, object]:
     return {
         "id": short(row.name),
         "name": short(row.name),
         "namespace": row.namespace,
         "description": row.description,
         # Earlier versions stored Helm chart URLs with embedded credentials.
-        "labels": {k: without_login(v) for k, v in row.labels.items()} if HELM_KIND in row.labels else row.labels,
+        "labels": {k: without_credentials(v) for k, v in row.labels.items()} if HELM_KIND in row.labels else row.labels,
         "version": row.version,
         "created_at": format_utc(row.created_at_s),
         "created_by": row.created_by,
@@ -114,16 +114,16 @@ def _common(row: Versioned) -> dict[str, object]:
     }
 
 
-def _uses(state: State, table: str, row: Versioned) -> dict[str, object]:
+def _usage_fields(state: State, table: str, row: Versioned) -> dict[str, object]:
     users = [short(name) for name in data_uses.list_users(state, table, row.name)]
-    further = data_uses.list_further_users(state, row.name) if table == "secrets" else []
+    further = data_uses.list_other_users(state, row.name) if table == "secrets" else []
     return {"versions": row.versions, "used_by": [*users, *further]}
 
 
-def _about_secret(state: State, row: Secret) -> dict[str, object]:
+def _secret_fields(state: State, row: Secret) -> dict[str, object]:
     access = state.secret_accesses.get(row.name)
     return {
-        **_common(row),
+        **_common_fields(row),
         "type": row.type,
         "host": row.host,
         "username": row.username,
@@ -132,19 +132,19 @@ def _about_secret(state: State, row: Secret) -> dict[str, object]:
 
 
 def secret_item(state: State, row: Secret) -> SecretItem:
-    return SecretItem(**_about_secret(state, row))  # type: ignore[arg-type]
+    return SecretItem(**_secret_fields(state, row))  # type: ignore[arg-type]
 
 
 def secret_detail(state: State, row: Secret) -> SecretDetail:
-    return SecretDetail(**_about_secret(state, row), **_uses(state, "secrets", row))  # type: ignore[arg-type]
+    return SecretDetail(**_secret_fields(state, row), **_usage_fields(state, "secrets", row))  # type: ignore[arg-type]
 
 
 def config_file_item(row: ConfigFile) -> ConfigFileItem:
-    return ConfigFileItem(**_common(row))  # type: ignore[arg-type]
+    return ConfigFileItem(**_common_fields(row))  # type: ignore[arg-type]
 
 
 def config_file_detail(state: State, row: ConfigFile) -> ConfigFileDetail:
-    return ConfigFileDetail(**_common(row), **_uses(state, "config_files", row))  # type: ignore[arg-type]
+    return ConfigFileDetail(**_common_fields(row), **_usage_fields(state, "config_files", row))  # type: ignore[arg-type]
 
 
 def version_items(state: State, table: str, row: Versioned) -> list[VersionItem]:

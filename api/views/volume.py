@@ -9,7 +9,7 @@ from functools import cache
 
 from msgspec import Struct
 
-from api.views.on_demand import OnDemand
+from api.views.on_demand import LazyMapping
 from api.views.replication import ReplicationView
 from api.views.replication_progress import ReplicationProgress, make_progress
 from consensus.encoding.timestamp import format_utc
@@ -19,7 +19,12 @@ from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import describe_absent, describe_reason, find_live_copy, is_away
+from consensus.queries.copy_records import (
+    describe_reason,
+    describe_unreachable_data,
+    find_live_copy,
+    is_lost_or_removed,
+)
 from consensus.queries.recovery import describe_missing, find_recovery, is_from_backup
 from consensus.queries.stranded import describe_takeover, suggest_recovery
 from consensus.queries.undo import compute_end_s, find_undo
@@ -114,7 +119,7 @@ def users_by_volume(state: State) -> Mapping[str, list[str]]:
         owners = sorted(find_owners(state, [volume]))
         return [key for owner in owners for key in map_users(owner).get(volume, ())] or None
 
-    return OnDemand(find, lambda: state.volumes)
+    return LazyMapping(find, lambda: state.volumes)
 
 
 def _data_status(state: State, volume: Volume) -> tuple[str | None, str]:
@@ -128,12 +133,12 @@ def _data_status(state: State, volume: Volume) -> tuple[str | None, str]:
     alert = state.alerts.get(AlertKind.VOLUME_MISSING.id_of(volume.name))
     if copy is not None and copy.status == "missing":
         return "missing", describe_missing(state, volume, volume.node_id)
-    if is_away(state, volume.node_id):
+    if is_lost_or_removed(state, volume.node_id):
         way = suggest_recovery(state, volume)
         parts = (
             describe_takeover(state, volume),
             way and f"To continue without node {volume.node_id}, {way}.",
-            describe_absent(state, volume),
+            describe_unreachable_data(state, volume),
         )
         return "unreachable", " ".join(filter(None, parts))
     if alert is not None:
@@ -249,7 +254,7 @@ def kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
         volume=short(copy.volume),
         namespace=copy.namespace,
         node_id=copy.node_id,
-        status="present" if copy.found and not is_away(state, copy.node_id) else "unreachable",
+        status="present" if copy.found and not is_lost_or_removed(state, copy.node_id) else "unreachable",
         reason=describe_reason(copy),
         bytes=None if size is None else size.size_bytes,
         files=None if size is None else size.files,

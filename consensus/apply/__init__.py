@@ -154,7 +154,7 @@ from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
 from consensus.outcomes import AnyOutcome, Refusal
 
 _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
-    commands.FoundCluster: cluster.found,
+    commands.FoundCluster: cluster.bootstrap,
     commands.RotateJoinSecret: cluster.rotate_join_secret,
     commands.CreateJoinToken: join_token.create,
     commands.UseJoinToken: join_token.use,
@@ -225,7 +225,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.DeleteKeptCopy: copy_record.delete_kept,
     commands.RecordUpdateSnapshot: deploy_point.record_snapshot,
     commands.RequestDeployPoint: deploy_point.request,
-    commands.CloseDeployPoint: deploy_point.give_up,
+    commands.CloseDeployPoint: deploy_point.close_on_request,
     commands.CreateClone: clone.create,
     commands.RequestRestoreTests: clone.request_tests,
     commands.BeginRestoreTest: clone.begin_test,
@@ -289,7 +289,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ReportFence: volume_group.report_fence,
     commands.ExtendLease: volume_group.extend_lease,
     commands.BoundLags: volume_group.bound_lags,
-    commands.NoteRoom: volume_group.note_room,
+    commands.NoteRoom: volume_group.record_capacity_problem,
     commands.SetInSync: volume_group.set_in_sync,
     commands.AddReplica: volume_group.add_replica,
     commands.DelayReplica: volume_group.delay_replica,
@@ -450,17 +450,17 @@ _ROWS: dict[type, Callable[[Draft, Any], AnyOutcome]] = {
 
 def apply_command(draft: Draft, command: commands.AnyCommand) -> AnyOutcome:
     """Apply `command` to `draft`. After a Refusal, the draft must not be used."""
-    named = naming.resolved(draft, command)
+    named = naming.resolve_names(draft, command)
     return named if isinstance(named, Refusal) else apply_resolved(draft, named)
 
 
 def apply_resolved(draft: Draft, command: commands.AnyCommand) -> AnyOutcome:
     """Like `apply_command`, for a command whose names are already resolved to keys (see `naming`)."""
-    return apply_function(type(command))(draft, command)
+    return get_handler(type(command))(draft, command)
 
 
 @cache
-def apply_function(command: type[commands.Command]) -> Callable[[Draft, Any], AnyOutcome]:
+def get_handler(command: type[commands.Command]) -> Callable[[Draft, Any], AnyOutcome]:
     """Return the handler for a command type. Raises `LookupError` if there is none."""
     for kind in command.__mro__:
         if (function := _APPLY.get(kind) or _ROWS.get(kind)) is not None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from consensus.apply import rows
 from consensus.apply.draft import Draft
 from consensus.commands import AnnounceHolder, AssignAddress, CreateAddress
-from consensus.model.address import MOST_ROUTER_ID, FloatingAddress
+from consensus.model.address import MAX_ROUTER_ID, FloatingAddress
 from consensus.model.event import EventType
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.addresses import check_new_address
@@ -24,7 +24,7 @@ def create(draft: Draft, command: CreateAddress) -> AnyOutcome:
         draft.delete(FloatingAddress, row.address)
     router_id = 0 if row.provider else _choose_router_id(draft.state, row.address)
     if router_id is None:
-        return conflict(f"address: the cluster has {MOST_ROUTER_ID} floating addresses on LANs, which is VRRP's limit")
+        return conflict(f"address: the cluster has {MAX_ROUTER_ID} floating addresses on LANs, which is VRRP's limit")
     row = replace(
         row,
         router_id=router_id,
@@ -44,7 +44,7 @@ def _choose_router_id(state: State, address: str) -> int | None:
     """
     taken = {row.router_id for row in state.addresses.values()}
     first = ipaddress.ip_address(address).packed[-1] or 1
-    ids = (*range(first, MOST_ROUTER_ID + 1), *range(1, first))
+    ids = (*range(first, MAX_ROUTER_ID + 1), *range(1, first))
     return next((each for each in ids if each not in taken), None)
 
 

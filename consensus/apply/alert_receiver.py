@@ -18,14 +18,14 @@ from consensus.queries import data_uses
 
 
 def create(draft: Draft, command: CreateAlertReceiver) -> AnyOutcome:
-    return _without_secret(draft, command.row) or rows.create(draft, command)
+    return _check_secret_exists(draft, command.row) or rows.create(draft, command)
 
 
 def update(draft: Draft, command: UpdateAlertReceiver) -> AnyOutcome:
-    return _without_secret(draft, command.row) or rows.update(draft, command)
+    return _check_secret_exists(draft, command.row) or rows.update(draft, command)
 
 
-def _without_secret(draft: Draft, receiver: AlertReceiver) -> Refusal | None:
+def _check_secret_exists(draft: Draft, receiver: AlertReceiver) -> Refusal | None:
     if not receiver.secret or data_uses.resolve_secret(draft.state, receiver.secret) is not None:
         return None
     return invalid(f"{receiver.kind}.secret: there is no secret {receiver.secret!r}")

@@ -39,12 +39,12 @@ from consensus.queries.writers import is_of_app
 from consensus.store.anonymous_volumes import find_slot_volumes, is_left_behind, list_anonymous_mounts
 from consensus.store.names import make_key
 
-_LONGEST_PREFIX = 44
+_MAX_PREFIX_LENGTH = 44
 """Maximum length of a volume name's prefix, so that with the slot and random suffix it fits 63 characters."""
 
 
 def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
-    task = _task_on(draft, command.node_id, command.task_id)
+    task = _find_task_on_node(draft, command.node_id, command.task_id)
     if isinstance(task, Refusal):
         return task
     if not task.wanted or task.app not in draft.state.apps:
@@ -83,7 +83,7 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
     _put_task_mounts(draft, task, mounts)
     for mount in mounts:
         # Only now is it known which other volumes a new volume is mounted with, which affects where it is stored.
-        copy_record.correct_place(draft, mount.volume, command.node_id)
+        copy_record.correct_pool_placement(draft, mount.volume, command.node_id)
     return Done()
 
 
@@ -94,7 +94,7 @@ def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
     slot already has one and the task is being removed or is on standby. A successor that has just started with an empty
     volume is replaced.
     """
-    task = _task_on(draft, command.node_id, command.task_id)
+    task = _find_task_on_node(draft, command.node_id, command.task_id)
     if isinstance(task, Refusal):
         return task
     claimed = draft.state.task_volumes.get(task.id)
@@ -133,7 +133,7 @@ def end_adoption(draft: Draft, command: EndVolumeAdoption) -> AnyOutcome:
     return Done()
 
 
-def _task_on(draft: Draft, node_id: str, task_id: str) -> Task | Refusal:
+def _find_task_on_node(draft: Draft, node_id: str, task_id: str) -> Task | Refusal:
     task = draft.state.tasks.get(task_id)
     if task is None or task.node_id != node_id or task.run:
         return conflict(f"node {node_id!r} has no replica {task_id}")
@@ -144,7 +144,7 @@ def _create(draft: Draft, task: Task, container: str, path: str) -> AnonymousMou
     """Create a volume on the task's node, with a name such as ``cache-1-5f3a9c01be``."""
     spec = draft.state.specs[task.app, task.revision]
     namespace, app = spec.namespace, short(task.app)
-    prefix = re.sub(r"[^a-z0-9]+", "-", app.lower())[:_LONGEST_PREFIX].strip("-")
+    prefix = re.sub(r"[^a-z0-9]+", "-", app.lower())[:_MAX_PREFIX_LENGTH].strip("-")
     name = make_key(map_namespaces(draft.state, "volumes"), namespace, f"{prefix}-{task.slot}-{draft.mint()}")
     labels = {APP_LABEL: app, PATH_LABEL: path}
     if STACK_LABEL in spec.labels:

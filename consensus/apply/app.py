@@ -8,17 +8,17 @@ from heapq import nsmallest
 from msgspec.structs import replace
 
 from consensus.apply import database, released_conflicts
-from consensus.apply.data_pins import newest_versions, pinned, unknown_data
+from consensus.apply.data_pins import check_secrets_and_configs, newest_versions, pinned
 from consensus.apply.draft import Draft
 from consensus.apply.http_route import domain_port_conflict, route_conflict
-from consensus.apply.namespace import foreign
-from consensus.apply.rollout import end_with_app, scale_deployment
+from consensus.apply.namespace import check_foreign_references
+from consensus.apply.rollout import fail_unfinished_deployments, scale_deployment
 from consensus.apply.security_policy import refused_images
-from consensus.apply.service import end_unused, port_taken, serve_app
-from consensus.apply.slots import free_slots, surplus, wanted_by_slot
+from consensus.apply.service import create_app_services, delete_unused_services, port_taken
+from consensus.apply.slots import desired_tasks_by_slot, free_slots, surplus
 from consensus.apply.stack import forget_with_last_app
-from consensus.apply.task import mint_task, retire
-from consensus.apply.volume import provide_volumes, volume_taken
+from consensus.apply.task import create_task, retire
+from consensus.apply.volume import check_volume_ownership, ensure_volumes
 from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
 from consensus.log.features import APP_EVENTS, TENANTS
 from consensus.model.anonymous_volume import AppVolumes
@@ -26,7 +26,7 @@ from consensus.model.app import App, Revision, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.autoscale import Autoscaled
 from consensus.model.event import EventType
-from consensus.model.namespace import in_url
+from consensus.model.namespace import format_for_url
 from consensus.model.network import Network, in_ranges
 from consensus.model.node import HostPort
 from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
@@ -41,7 +41,7 @@ from consensus.queries.stack_state import returns_to_stop
 from consensus.queries.stop_order import has_dependents
 from consensus.store.anonymous_volumes import list_slots_with_data
 
-TASKS_AT_ONCE = 500
+MAX_TASKS_PER_COMMAND = 500
 """Maximum number of replicas that one command creates or removes, to block the event loop for under 20 ms.
 
 The leader handles the rest later (`hivemind.orchestrator.replicas`).
@@ -72,27 +72,27 @@ def deploy(draft: Draft, command: DeployApp) -> AnyOutcome:
     app = record_followed(draft.state, app)
     draft.put_app(app)
     _emit(draft, EventType.APP_CREATED, app, image=spec.image)
-    provide(draft, app)
-    tasks = [mint_task(draft, app, slot) for slot in range(1, min(spec.replicas, TASKS_AT_ONCE) + 1)]
+    ensure_volumes_and_services(draft, app)
+    tasks = [create_task(draft, app, slot) for slot in range(1, min(spec.replicas, MAX_TASKS_PER_COMMAND) + 1)]
     return Deployed(name=app.name, service=app.service_name, task_ids=[task.id for task in tasks])
 
 
-def provide(draft: Draft, app: App) -> None:
+def ensure_volumes_and_services(draft: Draft, app: App) -> None:
     """Create the volumes and the services that `app` refers to, if they do not exist."""
-    provide_volumes(draft, app.spec)
-    serve_app(draft, app)
+    ensure_volumes(draft, app.spec)
+    create_app_services(draft, app)
 
 
 def _conflicts(draft: Draft, spec: AppSpec) -> Refusal | None:
     if spec.name in draft.state.apps:
-        return conflict(f"app {spec.name!r} already exists; PUT /apps/{in_url(spec.name)} changes it")
+        return conflict(f"app {spec.name!r} already exists; PUT /apps/{format_for_url(spec.name)} changes it")
     if spec.name in draft.state.jobs:
         return conflict(f"a job is called {spec.name!r}: its containers and the app's could not be told apart")
     return (
-        foreign(draft, spec)
-        or volume_taken(draft, spec, spec.replicas)
-        or unknown_data(draft, spec)
-        or unknown_priority(draft, spec)
+        check_foreign_references(draft, spec)
+        or check_volume_ownership(draft, spec, spec.replicas)
+        or check_secrets_and_configs(draft, spec)
+        or check_priority_class(draft, spec)
         or port_conflict(draft, spec)
         or domain_port_conflict(draft, spec)
         or route_conflict(draft, spec)
@@ -119,17 +119,17 @@ def dependency_cycle(draft: Draft, spec: AppSpec) -> Refusal | None:
     return invalid(f"depends_on: {' waits for '.join(reversed(cycle))}")
 
 
-def unknown_priority(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
+def check_priority_class(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
     """Return a refusal if the spec's priority class does not exist, or if the user may not use it."""
     known = draft.state.map_priority_classes()
     if spec.priority_class is None:
         return None
     if spec.priority_class in known:
-        return _preempts_others(draft, spec, known[spec.priority_class])
+        return _check_preemption_permission(draft, spec, known[spec.priority_class])
     return invalid(f"priority_class: expected one of {', '.join(sorted(known))}, got {spec.priority_class!r}")
 
 
-def _preempts_others(draft: Draft, spec: WorkloadSpec, wanted: PriorityClass) -> Refusal | None:
+def _check_preemption_permission(draft: Draft, spec: WorkloadSpec, wanted: PriorityClass) -> Refusal | None:
     """Return a refusal if a namespace-limited user chooses a class that could preempt other namespaces.
 
     Tenants preempt only their own replicas, so their users may use every class.
@@ -190,7 +190,7 @@ def not_scalable(app: App) -> Refusal | None:
     )
 
 
-def out_of_bounds(app: App, replicas: int) -> Refusal | None:
+def check_replica_bounds(app: App, replicas: int) -> Refusal | None:
     """Return a refusal if the replica count is outside the `autoscale` bounds, or the app allows one replica.
 
     A database, and an app that writes to an unshared volume, allow only one replica.
@@ -214,7 +214,7 @@ def out_of_bounds(app: App, replicas: int) -> Refusal | None:
     )
 
 
-def _by_autoscale(draft: Draft, app: App, command: ScaleApp) -> App | Refusal:
+def _record_autoscaling(draft: Draft, app: App, command: ScaleApp) -> App | Refusal:
     """Return `app` with the autoscaler's decision recorded, or a refusal if that decision is stale."""
     autoscale, previous = app.spec.autoscale, app.spec.replicas
     if autoscale is None or previous != command.previous or autoscale.within(command.replicas) != command.replicas:
@@ -228,8 +228,8 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
     app = draft.state.apps.get(command.name)
     if app is None:
         return not_found("app", command.name)
-    refusal = not_scalable(app) or (None if command.reason else out_of_bounds(app, command.replicas))
-    refusal = refusal or volume_taken(draft, app.spec, command.replicas)
+    refusal = not_scalable(app) or (None if command.reason else check_replica_bounds(app, command.replicas))
+    refusal = refusal or check_volume_ownership(draft, app.spec, command.replicas)
     if refusal is not None:
         return refusal
     previous = app.spec.replicas
@@ -239,7 +239,7 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
     ):
         return conflict(upgrading)
     if command.reason:
-        noted = _by_autoscale(draft, app, command)
+        noted = _record_autoscaling(draft, app, command)
         if isinstance(noted, Refusal):
             return noted
         app = noted
@@ -250,10 +250,10 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
         # The deployment decides which revision new replicas get, so the leader creates and removes them.
         scale_deployment(draft, app, command.replicas)
         return Scaled(name=app.name, previous_replicas=previous, new_replicas=command.replicas, created=[], removed=[])
-    if by_leader or max(previous, command.replicas) > TASKS_AT_ONCE:
+    if by_leader or max(previous, command.replicas) > MAX_TASKS_PER_COMMAND:
         return Scaled(name=app.name, previous_replicas=previous, new_replicas=command.replicas, created=[], removed=[])
     tasks = draft.state.list_app_tasks(app.name)
-    slots = wanted_by_slot(tasks)
+    slots = desired_tasks_by_slot(tasks)
     # If the app must not run twice, a slot is free only after its last replica has been deleted.
     taken = {task.slot for task in tasks} if app.spec.keep_lost else slots
     with_data, lacking = list_slots_with_data(draft.state, app.name), max(0, command.replicas - len(slots))
@@ -261,7 +261,7 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
     if with_data:
         # A different slot would have different data, so leave occupied slots for the leader to fill later.
         free = [slot for slot in free_slots(slots, lacking, with_data) if slot not in taken]
-    created = [mint_task(draft, app, slot).id for slot in free]
+    created = [create_task(draft, app, slot).id for slot in free]
     removed = surplus(draft.state, slots, command.replicas)
     for task in removed:
         retire(draft, task)
@@ -303,11 +303,11 @@ def start(draft: Draft, command: StartApp) -> AnyOutcome:
         draft.put_app(app := replace(app, updated_at_s=draft.time_s))
         scale_deployment(draft, app, app.spec.replicas)
     ended = list_ended_replicas(draft.state, app)
-    if len(ended) > TASKS_AT_ONCE:
+    if len(ended) > MAX_TASKS_PER_COMMAND:
         restart(draft, RestartApp(app.name))
-    for task in ended[:TASKS_AT_ONCE]:
+    for task in ended[:MAX_TASKS_PER_COMMAND]:
         retire(draft, task)
-    replicas, removed = app.spec.replicas, [task.id for task in ended[:TASKS_AT_ONCE]]
+    replicas, removed = app.spec.replicas, [task.id for task in ended[:MAX_TASKS_PER_COMMAND]]
     return Scaled(name=app.name, previous_replicas=replicas, new_replicas=replicas, created=[], removed=removed)
 
 
@@ -343,7 +343,7 @@ def delete(draft: Draft, command: DeleteApp) -> AnyOutcome:
     app = draft.state.apps.get(command.name)
     if app is None:
         return not_found("app", command.name)
-    end_with_app(draft, app)
+    fail_unfinished_deployments(draft, app)
     database.record_image(draft, app)
     database.forget_app(draft, app.name)
     draft.delete_app(app)
@@ -351,8 +351,8 @@ def delete(draft: Draft, command: DeleteApp) -> AnyOutcome:
         # The volumes stay. As with Docker, a new app of this name starts with new ones.
         draft.delete(AppVolumes, app.name)
     _emit(draft, EventType.APP_DELETED, app)
-    for task_id in nsmallest(TASKS_AT_ONCE, draft.state.task_ids_by_app.get(app.name, ())):
+    for task_id in nsmallest(MAX_TASKS_PER_COMMAND, draft.state.task_ids_by_app.get(app.name, ())):
         retire(draft, draft.state.tasks[task_id])
-    end_unused(draft, app.service_names, app.name)
+    delete_unused_services(draft, app.service_names, app.name)
     forget_with_last_app(draft, app.spec.namespace)
     return Done()

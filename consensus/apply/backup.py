@@ -26,7 +26,7 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec
 from consensus.model.cluster import REHEARSAL
 from consensus.model.event import EventType
-from consensus.model.namespace import in_command, in_url
+from consensus.model.namespace import format_for_command, format_for_url
 from consensus.model.node import NodeStatus
 from consensus.model.operation import Step
 from consensus.outcomes import AnyOutcome, BackupStarted, Done, Refusal, conflict, invalid, not_found
@@ -39,9 +39,9 @@ def create(draft: Draft, command: CreateBackupSchedule) -> AnyOutcome:
     spec = command.spec
     if spec.name in draft.state.backup_schedules:
         return conflict(
-            f"backup schedule {spec.name!r} already exists; PUT /backup-schedules/{in_url(spec.name)} changes it"
+            f"backup schedule {spec.name!r} already exists; PUT /backup-schedules/{format_for_url(spec.name)} changes it"
         )
-    refusal = _unsuitable_volume(draft.state, spec)
+    refusal = _check_volume(draft.state, spec)
     if refusal is not None:
         return refusal
     now_s = draft.time_s
@@ -52,7 +52,7 @@ def create(draft: Draft, command: CreateBackupSchedule) -> AnyOutcome:
     return Done()
 
 
-def _unsuitable_volume(state: State, spec: BackupSpec) -> Refusal | None:
+def _check_volume(state: State, spec: BackupSpec) -> Refusal | None:
     volume = state.volumes.get(spec.volume)
     if volume is None:
         return invalid(f"volume: there is no volume {spec.volume!r}")
@@ -66,7 +66,7 @@ def update(draft: Draft, command: UpdateBackupSchedule) -> AnyOutcome:
     known = draft.state.backup_schedules.get(spec.name)
     if known is None:
         return not_found("backup schedule", spec.name)
-    refusal = _unsuitable_volume(draft.state, spec)
+    refusal = _check_volume(draft.state, spec)
     if refusal is not None:
         return refusal
     changed = replace(known, spec=spec, updated_at_s=draft.time_s)
@@ -87,7 +87,7 @@ def delete(draft: Draft, command: DeleteBackupSchedule) -> AnyOutcome:
     return Done()
 
 
-def forget_of(draft: Draft, volume: str) -> None:
+def delete_volume_schedules(draft: Draft, volume: str) -> None:
     """Delete the backup schedules of a deleted volume."""
     for schedule in draft.state.list_backup_schedules(volume):
         _forget(draft, schedule.name)
@@ -100,7 +100,7 @@ def _forget(draft: Draft, name: str) -> None:
     alert.resolve_kind(draft, AlertKind.TARGET_SHARED, name)
 
 
-def explain_absence(state: State, schedule: BackupSchedule) -> str:
+def explain_node_unavailable(state: State, schedule: BackupSchedule) -> str:
     """Return why no node can run the schedule's backups now, or "" if the volume's node can."""
     name = schedule.spec.volume
     volume = state.volumes[name]
@@ -112,11 +112,11 @@ def explain_absence(state: State, schedule: BackupSchedule) -> str:
     return ""
 
 
-def obstacle(state: State, schedule: BackupSchedule) -> str:
+def explain_blocker(state: State, schedule: BackupSchedule) -> str:
     """Return why a backup cannot start now, or "" if it can."""
     if state.is_rehearsal:
         return f"backups are suspended: {REHEARSAL}"
-    if absence := explain_absence(state, schedule):
+    if absence := explain_node_unavailable(state, schedule):
         return absence
     name = schedule.spec.volume
     for other in state.list_backup_schedules(name):
@@ -153,7 +153,7 @@ def begin(draft: Draft, command: BeginBackup) -> AnyOutcome:
 
 def _begin(draft: Draft, schedule: BackupSchedule, *, is_requested: bool = False) -> AnyOutcome:
     stop = explain_stop(draft.state, "backup-schedule", schedule.name, draft.time_s)
-    if reason := stop or obstacle(draft.state, schedule):
+    if reason := stop or explain_blocker(draft.state, schedule):
         return conflict(reason)
     if (claim := find_volume_conflict(draft.state, Step.VOLUME_BACKUP, schedule.spec.volume)) is not None:
         if not is_requested:
@@ -218,7 +218,7 @@ def begin_verification(draft: Draft, command: BeginVerification) -> AnyOutcome:
         schedule = replace(schedule, verified_until_s=command.scheduled_at_s)
     if schedule.verifying is not None:
         return conflict(f"a backup of schedule {command.name!r} is being verified")
-    if absence := explain_absence(draft.state, schedule):
+    if absence := explain_node_unavailable(draft.state, schedule):
         return conflict(absence)
     number = 1 if schedule.last_verification is None else schedule.last_verification.number + 1
     node_id = draft.state.volumes[schedule.spec.volume].node_id or ""
@@ -246,7 +246,7 @@ def end_verification(draft: Draft, command: EndVerification) -> AnyOutcome:
     if not command.error:
         alert.resolve_kind(draft, kind, name)
         return Done()
-    argument = in_command(name, volume.namespace)
+    argument = format_for_command(name, volume.namespace)
     message = (
         f"the newest backup of schedule {name} cannot be read back: {command.error}; correct that, make a new one with"
         f" `hivemind volume backup-schedule run {argument} --wait`, and check it with"
@@ -259,7 +259,7 @@ def end_verification(draft: Draft, command: EndVerification) -> AnyOutcome:
 def _raise_alert(draft: Draft, schedule: BackupSchedule, reason: str) -> None:
     kind, volume = AlertKind.BACKUP_FAILED, schedule.spec.volume
     if draft.state.feature_level >= BACKUP_ADVICE and volume in draft.state.volumes:
-        argument = in_command(schedule.name, draft.state.volumes[volume].namespace)
+        argument = format_for_command(schedule.name, draft.state.volumes[volume].namespace)
         reason += f"; correct that, then try again with `hivemind volume backup-schedule run {argument} --wait`"
     raised = Alert(
         id=kind.id_of(schedule.name),

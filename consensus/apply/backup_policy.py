@@ -38,7 +38,7 @@ from consensus.queries.stack_backups import (
 )
 
 _FAILED = AlertKind.STACK_BACKUP_FAILED
-_KEPT_FAILURES = 20
+_MAX_RECORDED_FAILURES = 20
 _REOPENED = "`hivemind backup init` has run since the last check"
 
 
@@ -139,7 +139,10 @@ def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
     result = PointResult(**asdict(row.running), ended_at_s=draft.time_s, report=report)
     if draft.state.feature_level >= RECORDED_FAILURES:
         # Bound the list: during a storage outage, only the first and the latest failures can have left data.
-        earlier = (*row.unstored[:_KEPT_FAILURES], *row.unstored[_KEPT_FAILURES:][-_KEPT_FAILURES:])
+        earlier = (
+            *row.unstored[:_MAX_RECORDED_FAILURES],
+            *row.unstored[_MAX_RECORDED_FAILURES:][-_MAX_RECORDED_FAILURES:],
+        )
         row = replace(row, unstored=() if report.is_stored else (*earlier, result.point))
     if not report.error:
         if draft.state.feature_level >= CORRECTED_TIMES:

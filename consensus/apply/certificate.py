@@ -17,7 +17,7 @@ from consensus.commands import (
 )
 from consensus.model.certificate import Certificate, FailedOrder, IssuedCertificate
 from consensus.model.event import EventType
-from consensus.model.namespace import in_url, short
+from consensus.model.namespace import format_for_url, short
 from consensus.model.secret import DataKey
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.certificates import list_dependents
@@ -29,7 +29,7 @@ def create(draft: Draft, command: CreateCertificate) -> AnyOutcome:
     row, known = command.row, draft.state.certificates.get(command.row.name)
     if known is not None and known.source == "uploaded":
         return conflict(
-            f"certificate {short(row.name)!r} already exists; PUT /certificates/{in_url(row.name)} replaces it"
+            f"certificate {short(row.name)!r} already exists; PUT /certificates/{format_for_url(row.name)} replaces it"
         )
     issued = row.issued
     assert issued is not None
@@ -48,12 +48,12 @@ def replace_contents(draft: Draft, command: ReplaceCertificate) -> AnyOutcome:
 
 
 def _store(draft: Draft, row: Certificate, issued: IssuedCertificate, data_key: DataKey) -> None:
-    _keep(draft, data_key)
+    _store_data_key(draft, data_key)
     draft.put(replace(row, issued=issued, updated_at_s=draft.time_s))
     _emit(draft, EventType.CERTIFICATE_ISSUED, row, source=row.source, domains=list(issued.domains))
 
 
-def _keep(draft: Draft, data_key: DataKey) -> None:
+def _store_data_key(draft: Draft, data_key: DataKey) -> None:
     if data_key.id not in draft.state.data_keys:
         draft.put(data_key)
 
@@ -80,13 +80,13 @@ def renew(draft: Draft, command: RenewCertificate) -> AnyOutcome:
         return not_found("certificate", command.name)
     if row.source == "uploaded":
         return conflict(
-            f"certificate {short(row.name)!r} was uploaded; PUT /certificates/{in_url(row.name)} replaces it"
+            f"certificate {short(row.name)!r} was uploaded; PUT /certificates/{format_for_url(row.name)} replaces it"
         )
     draft.put(replace(row, renewal_asked=True, failure=None))
     return Done()
 
 
-def end_pauses(draft: Draft) -> None:
+def cancel_backoffs(draft: Draft) -> None:
     """Cancel the backoff of all failed certificate orders, so that the leader retries them immediately."""
     for _, row in sorted(draft.state.certificates.items()):
         if row.failure is not None and row.failure.retry_at_s > draft.time_s:
@@ -112,7 +112,7 @@ def request(draft: Draft, command: RequestCertificate) -> AnyOutcome:
     return Done()
 
 
-def _obtained(draft: Draft, name: str) -> Certificate | Refusal:
+def _find_managed_certificate(draft: Draft, name: str) -> Certificate | Refusal:
     """Return the certificate that the leader is ordering, or a refusal if a user deleted or replaced it."""
     row = draft.state.certificates.get(name)
     if row is None:
@@ -121,11 +121,11 @@ def _obtained(draft: Draft, name: str) -> Certificate | Refusal:
 
 
 def report_order(draft: Draft, command: ReportOrder) -> AnyOutcome:
-    row = _obtained(draft, command.name)
+    row = _find_managed_certificate(draft, command.name)
     if isinstance(row, Refusal):
         return row
     if command.data_key is not None:
-        _keep(draft, command.data_key)
+        _store_data_key(draft, command.data_key)
     failure = row.failure
     if command.failure:
         failure = FailedOrder(
@@ -140,7 +140,7 @@ def report_order(draft: Draft, command: ReportOrder) -> AnyOutcome:
 
 
 def issue(draft: Draft, command: IssueCertificate) -> AnyOutcome:
-    row = _obtained(draft, command.name)
+    row = _find_managed_certificate(draft, command.name)
     if isinstance(row, Refusal):
         return row
     row = replace(
@@ -151,6 +151,6 @@ def issue(draft: Draft, command: IssueCertificate) -> AnyOutcome:
 
 
 def record_account(draft: Draft, command: RecordAcmeAccount) -> AnyOutcome:
-    _keep(draft, command.data_key)
+    _store_data_key(draft, command.data_key)
     draft.put(command.row)
     return Done()

@@ -23,10 +23,10 @@ from consensus.queries.previews import has_objects
 from consensus.queries.stack_backups import explain_suspension, get_stack_backup, is_covered
 from consensus.store.tables import find_namespace, list_keys
 
-_OCCUPYING = frozenset({"apps", "jobs", "volumes", "tasks"})
-_LONGEST_STEM = 45
-_MOST_SKIPS = 14
-_PASS_COUNTS_S = 90 * 86400.0
+_OCCUPYING_TABLES = frozenset({"apps", "jobs", "volumes", "tasks"})
+_MAX_STEM_LENGTH = 45
+_MAX_SKIPS = 14
+_PASS_VALIDITY_S = 90 * 86400.0
 """How long after a passed restore test a failure to start raises an alert.
 
 Clones are isolated, so a stack that now needs the internet never passes again. Its alert must not last forever.
@@ -49,7 +49,9 @@ def track(draft: Draft) -> None:
     """After an entry is applied, delete the clones that it emptied or whose restore ended with no objects."""
     if not draft.state.clones:
         return
-    deleted = (each for each in draft.written if each[0] in _OCCUPYING and each[1] not in getattr(draft.state, each[0]))
+    deleted = (
+        each for each in draft.written if each[0] in _OCCUPYING_TABLES and each[1] not in getattr(draft.state, each[0])
+    )
     names = {find_namespace(draft.before, table, key) or "" for table, key in deleted}
     names.update(
         row.stack for table, key in draft.written if table == "restores" and (row := draft.before.restores.get(key))
@@ -75,7 +77,7 @@ def begin_test(draft: Draft, command: BeginRestoreTest) -> AnyOutcome:
     row = draft.state.stack_backups.get(command.stack)
     if row is None or row.tests.namespace:
         return conflict(f"stack {command.stack!r} has no backups, or is being tested")
-    namespace = f"verify-{row.stack[:_LONGEST_STEM]}-{draft.mint()}"
+    namespace = f"verify-{row.stack[:_MAX_STEM_LENGTH]}-{draft.mint()}"
     _update_tests(draft, row.stack, namespace=namespace, is_requested=False, wanted_point=None)
     return Done()
 
@@ -112,12 +114,12 @@ def _describe_problem(draft: Draft, row: StackBackup, result: RestoreTestResult)
             f"the restore test of stack {stack} failed: {result.message}. `hivemind backup run {stack}` uploads all"
             f" data again, and `hivemind backup verify {stack}` repeats the test"
         )
-    if result.has_failed_start and passed_at_s is not None and now_s < passed_at_s + _PASS_COUNTS_S:
+    if result.has_failed_start and passed_at_s is not None and now_s < passed_at_s + _PASS_VALIDITY_S:
         return (
             f"stack {stack} started in an earlier restore test, and no longer does: {result.message}. Check its data"
             f" with `hivemind stack clone {stack} check-{stack}`; {repeat}"
         )
-    if row.tests.skips >= _MOST_SKIPS:
+    if row.tests.skips >= _MAX_SKIPS:
         return f"the last {row.tests.skips} restore tests of stack {stack} were skipped: {result.message}. {repeat}"
     return ""
 

@@ -27,7 +27,7 @@ from consensus.store.names import find_or_make_key
 
 
 def create_provider(draft: Draft, command: CreateCloudProvider) -> AnyOutcome:
-    return _without_secret(draft, command.row) or rows.create(draft, command)
+    return _check_secret_exists(draft, command.row) or rows.create(draft, command)
 
 
 def update_provider(draft: Draft, command: UpdateCloudProvider) -> AnyOutcome:
@@ -38,7 +38,7 @@ def update_provider(draft: Draft, command: UpdateCloudProvider) -> AnyOutcome:
             return conflict(f"{field}: cannot change, because the provider has machines: {', '.join(machines)}")
         if old is not None and addresses and getattr(new, field) != getattr(old, field):
             return conflict(f"{field}: cannot change, because the provider has floating addresses: {addresses}")
-    return _without_secret(draft, new) or rows.update(draft, command)
+    return _check_secret_exists(draft, new) or rows.update(draft, command)
 
 
 def delete_provider(draft: Draft, command: DeleteCloudProvider) -> AnyOutcome:
@@ -64,7 +64,7 @@ def _machines_of(draft: Draft, provider: str) -> list[str]:
     )
 
 
-def _without_secret(draft: Draft, provider: CloudProvider) -> Refusal | None:
+def _check_secret_exists(draft: Draft, provider: CloudProvider) -> Refusal | None:
     if not provider.secret:
         return None
     namespace, name = split(provider.secret)
@@ -78,7 +78,7 @@ def create_machine(draft: Draft, command: CreateCloudMachine) -> AnyOutcome:
     machine, state = command.machine, draft.state
     if machine.spec.provider not in state.cloud_providers:
         return not_found("cloud provider", machine.spec.provider)
-    if machine.pool and (refusal := _beyond_pool(draft, machine.pool)) is not None:
+    if machine.pool and (refusal := _check_pool_capacity(draft, machine.pool)) is not None:
         return refusal
     known = state.cloud_machines.get(machine.name)
     if known is not None and known.phase is not MachinePhase.FAILED:
@@ -89,7 +89,7 @@ def create_machine(draft: Draft, command: CreateCloudMachine) -> AnyOutcome:
     return Done()
 
 
-def _beyond_pool(draft: Draft, name: str) -> Refusal | None:
+def _check_pool_capacity(draft: Draft, name: str) -> Refusal | None:
     """Return a refusal if the node pool is missing or full. This holds even if a leader acts on stale state."""
     pool = draft.state.node_pools.get(name)
     if pool is None:

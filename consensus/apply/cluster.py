@@ -26,7 +26,7 @@ from consensus.queries.isolation_needs import find_unguarded
 from consensus.store import lookups
 
 
-def found(draft: Draft, command: FoundCluster) -> AnyOutcome:
+def bootstrap(draft: Draft, command: FoundCluster) -> AnyOutcome:
     if draft.state.cluster is not None:
         return conflict(f"this is cluster {draft.state.cluster.id} already")
     draft.put_cluster(command.cluster)

@@ -108,14 +108,14 @@ def used_digests(state: State, namespaces: Collection[str]) -> frozenset[tuple[s
     used = {(spec.namespace, digest_in(image)) for spec in specs for image in images_of(spec)}
     used |= {(stack, digest) for stack in namespaces for digest in list_retained_digests(state, stack)}
     for deployment in map(state.deployments.__getitem__, list_keys(state, "deployments", *namespaces)):
-        if _may_go_on(state, deployment):
+        if _may_start_containers(state, deployment):
             used |= {(deployment.namespace, digest_in(image)) for image in _images_of_deployment(deployment)}
     for pipeline in map(state.pipelines.__getitem__, list_keys(state, "pipelines", *namespaces)):
         used |= {(pipeline.namespace, digest_in(image)) for image in pipeline.spec.images}
     return frozenset((namespace, digest) for namespace, digest in used if digest)
 
 
-def _may_go_on(state: State, deployment: Deployment) -> bool:
+def _may_start_containers(state: State, deployment: Deployment) -> bool:
     """Return whether a deployment may still start containers: it is unfinished, or can still be rolled back."""
     if deployment.status is not DeploymentStatus.COMPLETED:
         return not deployment.status.finished

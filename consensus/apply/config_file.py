@@ -9,7 +9,7 @@ from consensus.apply.draft import Draft
 from consensus.commands import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
 from consensus.model.config_file import ConfigVersion
 from consensus.model.event import EventType
-from consensus.model.namespace import in_url
+from consensus.model.namespace import format_for_url
 from consensus.model.versions import version_id
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 
@@ -18,7 +18,7 @@ def create(draft: Draft, command: CreateConfigFile) -> AnyOutcome:
     row = command.row
     if row.name in draft.state.config_files:
         return conflict(
-            f"config file {row.name!r} already exists; PUT /config-files/{in_url(row.name)} gives it new contents"
+            f"config file {row.name!r} already exists; PUT /config-files/{format_for_url(row.name)} gives it new contents"
         )
     row = replace(row, versions=[], created_at_s=draft.time_s)
     row = versions.with_version(
@@ -33,7 +33,7 @@ def update(draft: Draft, command: UpdateConfigFile) -> AnyOutcome:
     row = draft.state.config_files.get(command.name)
     if row is None:
         return not_found("config file", command.name)
-    if refusal := versions.update_rights(draft, row, command):
+    if refusal := versions.update_author_permissions(draft, row, command):
         return refusal
     changed = versions.changed(draft, row, command.by, description=command.description, labels=command.labels)
     newest = draft.state.config_versions[version_id(row.name, row.version)]
@@ -51,7 +51,7 @@ def delete(draft: Draft, command: DeleteConfigFile) -> AnyOutcome:
     row = draft.state.config_files.get(command.name)
     if row is None:
         return not_found("config file", command.name)
-    refusal = versions.in_use(draft, row, "config file")
+    refusal = versions.check_unused(draft, row, "config file")
     if refusal is None:
         versions.emit(draft, EventType.CONFIG_FILE_DELETED, row)
         versions.forget(draft, row, ConfigVersion)

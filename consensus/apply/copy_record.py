@@ -51,7 +51,7 @@ from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.copy_records import (
     describe_kept,
     find_live_copy,
-    is_away,
+    is_lost_or_removed,
     is_member,
     list_kept_copies,
     list_live_copies,
@@ -68,7 +68,7 @@ from consensus.store import lookups
 # -- live copies
 
 
-def allow_new(draft: Draft, volume: str, node_id: str) -> None:
+def allow_new_copy(draft: Draft, volume: str, node_id: str) -> None:
     """Authorise the node to create an empty copy of the volume, once."""
     if records_copies(draft.state):
         line = draft.mint()
@@ -77,7 +77,7 @@ def allow_new(draft: Draft, volume: str, node_id: str) -> None:
         _put_live(draft, volume, node_id, engine_name, line, "new")
 
 
-def correct_place(draft: Draft, volume: str, node_id: str) -> None:
+def correct_pool_placement(draft: Draft, volume: str, node_id: str) -> None:
     """Reassign a copy that has not been created yet to the storage pool, if it now belongs there."""
     state = draft.state
     copy = find_live_copy(state, volume, node_id)
@@ -86,7 +86,7 @@ def correct_place(draft: Draft, volume: str, node_id: str) -> None:
     # An adoption or a data transfer refers to the copy by its lineage, so that copy must not be replaced.
     is_tied = volume in state.volume_adoptions or find_pending_transfer(state, volume) is not None
     if not is_tied and can_have_pool(state, node_id) and belongs_in_pool(state, volume):
-        allow_new(draft, volume, node_id)
+        allow_new_copy(draft, volume, node_id)
 
 
 def make_live(
@@ -124,7 +124,7 @@ def retire(
     # A new or missing copy gets no record. If it turns up, its node reports it like any unknown copy.
     if copy.status == "present" and copy_id(copy.engine_name) not in draft.state.kept_copies:
         found = FoundCopy(volume=volume.name, namespace=volume.namespace, engine_name=copy.engine_name, reason=reason)
-        if undo is not None and is_away(draft.state, node_id):
+        if undo is not None and is_lost_or_removed(draft.state, node_id):
             undo = replace(undo, expires=False)
         _keep(draft, node_id, found, undo, base)
 
@@ -165,7 +165,7 @@ def delete_data(draft: Draft, volume: Volume) -> None:
             draft.put(replace(kept, undo=None, found=False))
     resolve_restore_alert(draft, volume.name)
     for copy in list_live_copies(draft.state, volume.name):
-        if copy.status == "missing" or is_away(draft.state, copy.node_id):
+        if copy.status == "missing" or is_lost_or_removed(draft.state, copy.node_id):
             retire(draft, volume, copy.node_id, "deleted")
         else:
             discard(draft, volume, copy)
@@ -371,16 +371,16 @@ def report(draft: Draft, command: ReportCopies) -> AnyOutcome:
         if copy is not None and copy.engine_name == name.engine_name:
             make_live(draft, copy.volume, node_id, copy.engine_name, line=copy.line, load=copy.load)
     for name in command.absent:
-        _note_absent(draft, node_id, name)
+        _record_absent(draft, node_id, name)
     state = draft.state
     for found in command.found:
         copies = (state.live_copies[key] for key in state.find(lookups.LIVE_COPIES_BY_ENGINE_NAME, found.engine_name))
         if not any(copy.status != "missing" and is_member(state, copy.node_id) for copy in copies):
-            _note_found(draft, node_id, found)
+            _record_found(draft, node_id, found)
     return Done()
 
 
-def _note_absent(draft: Draft, node_id: str, name: CopyName) -> None:
+def _record_absent(draft: Draft, node_id: str, name: CopyName) -> None:
     state, key = draft.state, copy_id(name.engine_name)
     live, kept = find_live_copy(state, name.volume, node_id), state.kept_copies.get(key)
     if live is not None and live.engine_name == name.engine_name and live.status == "present":
@@ -392,7 +392,7 @@ def _note_absent(draft: Draft, node_id: str, name: CopyName) -> None:
         _forget_unused(draft, key)
 
 
-def _note_found(draft: Draft, node_id: str, found: FoundCopy) -> None:
+def _record_found(draft: Draft, node_id: str, found: FoundCopy) -> None:
     state, key = draft.state, copy_id(found.engine_name)
     copy, order = state.kept_copies.get(key), state.discarded_copies.get(key)
     known = copy or order

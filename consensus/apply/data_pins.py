@@ -21,12 +21,12 @@ from consensus.queries.new_versions import takes_newest
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)
-_NOUNS: Mapping[str, str] = {"secrets": "secret", "config_files": "config file"}
+_RESOURCE_TYPES: Mapping[str, str] = {"secrets": "secret", "config_files": "config file"}
 
 
-def unknown_data(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
+def check_secrets_and_configs(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
     """Return a refusal if `spec` uses a secret, a config file or a version that does not exist."""
-    for table, noun in _NOUNS.items():
+    for table, noun in _RESOURCE_TYPES.items():
         for mount in data_uses.list_data_mounts(spec, table):
             what = f"{data_uses.FIELDS[table]}: {noun} {short(mount.name)!r}"
             row, version = getattr(draft.state, table).get(mount.name), mount.used_version
@@ -44,7 +44,7 @@ def newest_versions(state: State, spec: WorkloadSpec, *, by_user: bool = True) -
     """
     return {
         f"{table}/{mount.name}": getattr(state, table)[mount.name].version
-        for table in _NOUNS
+        for table in _RESOURCE_TYPES
         for mount in data_uses.list_data_mounts(spec, table)
         if takes_newest(state, table, mount) and (by_user or mount.on_change != "none")
     }

@@ -17,11 +17,11 @@ from consensus.commands import AdvanceDeployment, FinishDataTransfer
 from consensus.log.features import DATA_TRANSFERS
 from consensus.model.data_transfer import DataTransfer, TransferredPath
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
-from consensus.model.mounts import VolumeMount, normal
+from consensus.model.mounts import VolumeMount, normalize_path
 from consensus.model.task import DesiredState, Task, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter
 from consensus.outcomes import AnyOutcome, Done
-from consensus.queries.copy_records import find_live_copy, is_away, is_member
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed, is_member
 from consensus.queries.data_transfers import (
     explain_no_copy,
     explain_no_filling,
@@ -32,7 +32,7 @@ from consensus.queries.data_transfers import (
     list_returning_mounts,
 )
 
-_FORWARD = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
+_ADVANCING_STATUSES = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
 def track(draft: Draft) -> None:
@@ -47,10 +47,10 @@ def track(draft: Draft) -> None:
     for key in (key for table, key in written if table == "deployments"):
         before, deployment = draft.before.deployments.get(key), draft.state.deployments.get(key)
         is_new = before is None or before.status is DeploymentStatus.PENDING
-        if is_new and deployment is not None and deployment.status in _FORWARD and not deployment.in_place:
+        if is_new and deployment is not None and deployment.status in _ADVANCING_STATUSES and not deployment.in_place:
             _begin(draft, deployment)
     for _, row in sorted(draft.state.data_transfers.items()):
-        _follow(draft, row)
+        _update_transfer(draft, row)
 
 
 def finish(draft: Draft, command: FinishDataTransfer) -> AnyOutcome:
@@ -68,7 +68,7 @@ def finish(draft: Draft, command: FinishDataTransfer) -> AnyOutcome:
             deployment_id=deployment.id, version=deployment.version, move=Move.FAIL, message=command.problem
         )
         return advance(draft, failure)
-    if deployment is not None and deployment.status in _FORWARD:
+    if deployment is not None and deployment.status in _ADVANCING_STATUSES:
         # Restart the deployment's deadline, as after the removal of an old replica.
         draft.put_deployment(replace(deployment, stopped_at_s=draft.time_s))
     # Delete the record if no successor is placed yet, because it may be waiting for the old container's removal.
@@ -96,7 +96,7 @@ def _begin(draft: Draft, deployment: Deployment) -> None:
             if mount in added and not explain_no_filling(state, app, spec, mount):
                 paths.append(_prepare_volume(draft, task, task.node_id, mount))
             else:
-                paths.append(TransferredPath(normal(mount.mount_path), mount.name, None))
+                paths.append(TransferredPath(normalize_path(mount.mount_path), mount.name, None))
         if paths:
             draft.put(
                 DataTransfer(
@@ -119,28 +119,28 @@ def _prepare_volume(draft: Draft, task: Task, node_id: str, mount: VolumeMount) 
         # Start from an empty copy again: the successor of a reverted transfer may have written to this one.
         volume_group.leave_group(draft, volume.name)
         copy_record.retire(draft, volume, node_id, "replaced")
-        copy_record.allow_new(draft, volume.name, node_id)
+        copy_record.allow_new_copy(draft, volume.name, node_id)
     copy = find_live_copy(draft.state, volume.name, node_id)
     assert copy is not None
-    return TransferredPath(normal(mount.mount_path), volume.name, copy.line)
+    return TransferredPath(normalize_path(mount.mount_path), volume.name, copy.line)
 
 
-def _follow(draft: Draft, row: DataTransfer) -> None:
+def _update_transfer(draft: Draft, row: DataTransfer) -> None:
     state = draft.state
     task, deployment = state.tasks.get(row.task_id), state.deployments.get(row.deployment_id)
     status = None if deployment is None else deployment.status
     if task is None:
         # If the node is lost, keep the transfer: its container is copied when the node returns.
-        was_removed = row.task_id in draft.before.tasks and not is_away(state, row.node_id)
+        was_removed = row.task_id in draft.before.tasks and not is_lost_or_removed(state, row.node_id)
         if row.status != "pending" or was_removed or not is_member(state, row.node_id):
             draft.delete(DataTransfer, row.task_id)
     elif row.status == "reverted":
         return
     elif row.only_keeps:
         # The rollout runs as usual, since no successor depends on the files.
-        if task.wanted and status not in _FORWARD:
+        if task.wanted and status not in _ADVANCING_STATUSES:
             draft.delete(DataTransfer, row.task_id)
-    elif status in _FORWARD:
+    elif status in _ADVANCING_STATUSES:
         if task.wanted and _is_awaited(draft, row):
             retire(draft, task)
     elif task.wanted or status is DeploymentStatus.ROLLING_BACK:

@@ -28,10 +28,10 @@ from consensus.model.copy_record import Undo, copy_id
 from consensus.model.database import Database, FirstStart, MajorUpgrade, ServerImage, UpgradeStage
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.event import EventType
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.operation import Step
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.copy_records import find_live_copy, is_away, list_kept_copies
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed, list_kept_copies
 from consensus.queries.databases import (
     apply_server_image,
     find_present_data,
@@ -41,13 +41,13 @@ from consensus.queries.databases import (
 from consensus.queries.followed_apps import has_followers
 from consensus.queries.operations import explain_upgrade_refusal, find_upgrade_conflict
 from consensus.queries.resumption import explain_no_restart
-from consensus.queries.undo import describe_keeping
+from consensus.queries.undo import describe_retention
 from consensus.queries.volume_groups import is_in_pool
 from consensus.queries.waits import describe_awaited_by_upgrade
 from consensus.store import lookups
 from consensus.store.state import State
 
-_REHEARSED_S = 3600.0
+_DRY_RUN_VALIDITY_S = 3600.0
 """How long a successful dry run lets the next upgrade skip another trial load of all rows."""
 
 
@@ -63,7 +63,7 @@ def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
     refusal = _switch_image(draft, database, command.image, command.cause)
     refusal = refusal or volume_data.replace_in_use(draft, command.volume, command.node_id, command.engine_name, order)
     if refusal is None:
-        _restart_followers(draft, database)
+        _restart_dependents(draft, database)
     return refusal or Done()
 
 
@@ -79,11 +79,11 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
             return refusal
     outcome = volume_data.undo(draft, command)
     for database in () if isinstance(outcome, Refusal) else databases:
-        _restart_followers(draft, database)
+        _restart_dependents(draft, database)
     return outcome
 
 
-def _restart_followers(draft: Draft, database: Database) -> None:
+def _restart_dependents(draft: Draft, database: Database) -> None:
     """Record the data change as a restart, so that dependent apps restart too: they may have cached old rows.
 
     This affects the apps that have `restart` in `depends_on`.
@@ -121,7 +121,7 @@ def _end_rollout(draft: Draft, name: str) -> Refusal | None:
     deployment = draft.state.find_deployment(app)
     if deployment is None:
         return None
-    if not rollout.is_only_watched(draft.state, deployment):
+    if not rollout.is_only_monitoring(draft.state, deployment):
         return conflict(f"deployment {app.rollout!r} of app {name!r} goes on; wait for it or roll it back")
     ended = rollout.finish(draft, app, deployment, DeploymentStatus.COMPLETED, "its watch ended early")
     rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, ended)
@@ -138,7 +138,7 @@ def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
     ):
         return conflict(upgrading)
     if database.upgrade is not None and database.upgrade.is_active:
-        cancel = f"hivemind database upgrade {in_command(command.app, database.namespace)} --cancel"
+        cancel = f"hivemind database upgrade {format_for_command(command.app, database.namespace)} --cancel"
         return conflict(f"an upgrade of database {name} is already waiting for its turn: `{cancel}` cancels it")
     if (data := find_present_data(state, database)) is None:
         return conflict(f"database {name!r} has not run with its present data yet: start it first")
@@ -152,7 +152,7 @@ def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
     upgrade = MajorUpgrade(id=draft.mint(), to=command.to, is_trial=command.is_trial, started_at_s=draft.time_s)
     if state.feature_level >= REHEARSED_UPGRADES:
         upgrade = replace(upgrade, revision=state.apps[command.app].revision)
-        upgrade = replace(upgrade, is_rehearsed=_is_rehearsed(upgrade, database.upgrade))
+        upgrade = replace(upgrade, is_rehearsed=_has_recent_dry_run(upgrade, database.upgrade))
     if find_upgrade_conflict(draft.state, database, Step.UPGRADE) is not None:
         upgrade = replace(upgrade, waits="check", is_rehearsed=False)
     draft.put(replace(database, upgrade=upgrade))
@@ -178,11 +178,11 @@ def resume_upgrades(draft: Draft, stack: str) -> None:
             _end_upgrade(draft, key, upgrade, "failed", "The volume is no longer in the storage pool")
 
 
-def _is_rehearsed(upgrade: MajorUpgrade, last: MajorUpgrade | None) -> bool:
+def _has_recent_dry_run(upgrade: MajorUpgrade, last: MajorUpgrade | None) -> bool:
     if upgrade.is_trial or last is None or last.stage != "checked" or last.ended_at_s is None:
         return False
     is_same = (last.to, last.revision) == (upgrade.to, upgrade.revision)
-    return is_same and upgrade.started_at_s - last.ended_at_s < _REHEARSED_S
+    return is_same and upgrade.started_at_s - last.ended_at_s < _DRY_RUN_VALIDITY_S
 
 
 def _require_upgrade(draft: Draft, app: str, upgrade_id: str) -> tuple[Database, MajorUpgrade] | Refusal:
@@ -235,13 +235,13 @@ def _roll_back(draft: Draft, database: Database, volume: str, start: FirstStart)
     copy = draft.state.kept_copies.get(start.kept_copy)
     if copy is None:
         return f"The data of version {start.major} was deleted, so the upgrade was not rolled back"
-    if is_away(draft.state, copy.node_id):
-        command = f"hivemind database undo {in_command(database.app, database.namespace)}"
+    if is_lost_or_removed(draft.state, copy.node_id):
+        command = f"hivemind database undo {format_for_command(database.app, database.namespace)}"
         return f"Node {copy.node_id} is away, so the upgrade was not rolled back: run `{command}` when it is back"
     # Record no index, so that a later undo cannot return to the data that failed to start.
     order = Undo(cause="the rollback of an upgrade")
     refusal = _switch_image(draft, database, database.earlier_images.get(copy.id), order.cause)
-    refusal = refusal or volume_data.go_back(draft, draft.state.volumes[volume], copy, order)
+    refusal = refusal or volume_data.revert_to_kept_copy(draft, draft.state.volumes[volume], copy, order)
     return refusal or f"Rolled back to version {start.major} and its data"
 
 
@@ -257,7 +257,7 @@ def complete_upgrade(draft: Draft, command: CompleteMajorUpgrade) -> AnyOutcome:
 
 
 def _complete(draft: Draft, app: str, upgrade: MajorUpgrade, volume: str, old_major: int) -> Done:
-    message = f"The data of version {old_major} is kept {describe_keeping(draft.state, draft.state.volumes[volume])}"
+    message = f"The data of version {old_major} is kept {describe_retention(draft.state, draft.state.volumes[volume])}"
     return _end_upgrade(draft, app, upgrade, "completed", message)
 
 

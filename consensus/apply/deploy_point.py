@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from consensus.apply import update_snapshot
 from consensus.apply.draft import Draft
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.commands import CloseDeployPoint, RecordUpdateSnapshot, RequestDeployPoint
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.namespace import short
@@ -17,7 +17,7 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeployPoint, StackDeploy
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal
-from consensus.queries.copy_records import is_away, list_live_copies
+from consensus.queries.copy_records import is_lost_or_removed, list_live_copies
 from consensus.queries.deploy_points import find_awaited_deploy, find_owner, is_repair, list_due
 from consensus.queries.update_snapshots import get_snapshot_limit, list_update_snapshots
 from consensus.queries.volume_groups import is_in_pool
@@ -55,7 +55,7 @@ def request(draft: Draft, command: RequestDeployPoint) -> AnyOutcome:
         if reason := _explain_omission(state, volume):
             missing[volume.name] = reason
         else:
-            snapshots[volume.name] = update_snapshot.make_due_for_deploy(
+            snapshots[volume.name] = update_snapshot.request_deploy_snapshot(
                 draft, volume, row.id, owner, task.revision, is_repair=repairs
             )
     row = replace(row, point=replace(row.point, requested_at_s=draft.time_s, snapshots=snapshots, missing=missing))
@@ -76,7 +76,7 @@ def record_snapshot(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
     return outcome
 
 
-def give_up(draft: Draft, command: CloseDeployPoint) -> AnyOutcome:
+def close_on_request(draft: Draft, command: CloseDeployPoint) -> AnyOutcome:
     if (row := draft.state.stack_deploys.get(command.deploy)) is not None:
         draft.put(close(draft, row))
     return Done()
@@ -108,7 +108,7 @@ def _list_volumes(state: State, stack: str) -> list[Volume]:
     """Return the volumes with data that the stack writes to, now or after its rollouts."""
     volumes: list[Volume] = []
     for app in list_labelled(state, "apps", stack, STACK_LABEL, stack):
-        volumes += update_snapshot.list_written_volumes(state, app.name, [app.spec, find_coming_spec(state, app)])
+        volumes += update_snapshot.list_written_volumes(state, app.name, [app.spec, find_target_spec(state, app)])
     for job in list_labelled(state, "jobs", stack, STACK_LABEL, stack):
         volumes += update_snapshot.list_written_volumes(state, job.name, [job.spec])
     return [state.volumes[name] for name in sorted({volume.name for volume in volumes})]
@@ -117,6 +117,6 @@ def _list_volumes(state: State, stack: str) -> list[Volume]:
 def _explain_omission(state: State, volume: Volume) -> str:
     if not is_in_pool(state, volume.name):
         return _NOT_POOLED
-    if is_away(state, str(volume.node_id)):
+    if is_lost_or_removed(state, str(volume.node_id)):
         return f"node {volume.node_id} was down"
     return "each node has its own data" if len(list_live_copies(state, volume.name)) > 1 else ""

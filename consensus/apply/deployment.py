@@ -8,14 +8,20 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import released_conflicts, rollout
-from consensus.apply.app import dependency_cycle, not_scalable, out_of_bounds, port_conflict, unknown_priority
-from consensus.apply.data_pins import newest_versions, unknown_data
+from consensus.apply.app import (
+    check_priority_class,
+    check_replica_bounds,
+    dependency_cycle,
+    not_scalable,
+    port_conflict,
+)
+from consensus.apply.data_pins import check_secrets_and_configs, newest_versions
 from consensus.apply.draft import Draft
 from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.http_route import domain_port_conflict, route_conflict
-from consensus.apply.namespace import foreign, moved
+from consensus.apply.namespace import check_foreign_references, check_same_namespace
 from consensus.apply.security_policy import refused_images
-from consensus.apply.volume import volume_taken
+from consensus.apply.volume import check_volume_ownership
 from consensus.commands import (
     AdvanceDeployment,
     CreateDeployment,
@@ -46,7 +52,7 @@ from consensus.queries.operations import describe_wait, explain_upgrade_refusal,
 from consensus.queries.restores import is_swapping
 from consensus.queries.writers import list_single_writer_volumes
 
-WAITING = 20
+MAX_PENDING_DEPLOYMENTS = 20
 """Maximum number of pending deployments per app. Beyond that, the oldest are cancelled."""
 
 
@@ -57,7 +63,7 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
     change = command.change
     refusal = None
     if change.replicas is not None:
-        refusal = not_scalable(app) or out_of_bounds(app, change.replicas)
+        refusal = not_scalable(app) or check_replica_bounds(app, change.replicas)
     if refusal is not None:
         return refusal
     if not app.confined and confines(draft.state, draft.reach):
@@ -90,7 +96,7 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
         elif refusal is not None:
             return refusal
     else:
-        _give_up_oldest(draft, app)
+        _cancel_oldest_pending(draft, app)
     return Recorded(deployment_id=deployment.id, app=app.name)
 
 
@@ -103,14 +109,14 @@ def _fail_at_once(draft: Draft, app: App, deployment: Deployment, reason: str) -
     rollout.emit(draft, EventType.DEPLOYMENT_FAILED, failed)
 
 
-def _give_up_oldest(draft: Draft, app: App) -> None:
+def _cancel_oldest_pending(draft: Draft, app: App) -> None:
     waiting = [each for each in draft.state.list_deployments(app.name) if each.status is DeploymentStatus.PENDING]
     waiting.sort(key=lambda deployment: (deployment.created_at_s, deployment.id))
-    for deployment in waiting[: max(0, len(waiting) - WAITING)]:
-        _give_up(draft, deployment, f"never executed, and {WAITING} newer ones wait")
+    for deployment in waiting[: max(0, len(waiting) - MAX_PENDING_DEPLOYMENTS)]:
+        _cancel_pending(draft, deployment, f"never executed, and {MAX_PENDING_DEPLOYMENTS} newer ones wait")
 
 
-def _give_up(draft: Draft, deployment: Deployment, message: str) -> None:
+def _cancel_pending(draft: Draft, deployment: Deployment, message: str) -> None:
     given_up = rollout.put_deployment(
         draft, deployment, status=DeploymentStatus.ROLLED_BACK, completed_at_s=draft.time_s, message=message
     )
@@ -132,14 +138,14 @@ def _begin(draft: Draft, deployment: Deployment) -> Refusal | None:
     if app is None:
         return not_found("app", deployment.app)
     watched = draft.state.find_deployment(app)
-    if watched is not None and not deployment.reason and rollout.is_only_watched(draft.state, watched):
+    if watched is not None and not deployment.reason and rollout.is_only_monitoring(draft.state, watched):
         message = f"its watch ended early for {deployment.id}"
         watched = rollout.finish(draft, app, watched, DeploymentStatus.COMPLETED, message)
         rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, watched)
         app = draft.state.apps[app.name]
     if app.rollout:
-        return _busy(draft, app)
-    refusal = _too_few(app, deployment) or _suspended(draft, app)
+        return _refuse_busy(draft, app)
+    refusal = _check_enough_replicas(app, deployment) or _check_not_suspended(draft, app)
     if refusal is not None:
         return refusal
     target = rollout.target_spec(app, deployment)
@@ -147,13 +153,13 @@ def _begin(draft: Draft, deployment: Deployment) -> Refusal | None:
     deployment = replace(deployment, data_versions=versions)
     if is_swapping(draft.state, app.spec.namespace):
         spec = rollout.target_spec(app, deployment)
-        if (refusal := _unfit(draft, app, spec) or refused_images(draft, spec)) is None:
+        if (refusal := _check_spec(draft, app, spec) or refused_images(draft, spec)) is None:
             rollout.complete_at_once(draft, app, deployment)
         return refusal
     for spec in rollout.new_specs(app, deployment):
         if spec.mode != app.spec.mode:
             return conflict(f"mode: app {app.name!r} is {app.spec.mode}; delete it and deploy it as {spec.mode}")
-        refusal = _unfit(draft, app, spec) or _two_writers(draft, app, deployment, spec)
+        refusal = _check_spec(draft, app, spec) or _check_single_writer(draft, app, deployment, spec)
         refusal = refusal or refused_images(draft, spec, deployment.strategy)
         if refusal is not None:
             return refusal
@@ -161,23 +167,23 @@ def _begin(draft: Draft, deployment: Deployment) -> Refusal | None:
     return None
 
 
-def _unfit(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
+def _check_spec(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
     """Return a refusal if `spec` is not valid for `app` in the current state."""
     return (
-        moved(app.name, app.spec, spec)
-        or foreign(draft, spec)
-        or volume_taken(draft, spec, max(app.spec.replicas, spec.replicas))
-        or unknown_data(draft, spec)
-        or unknown_priority(draft, spec)
+        check_same_namespace(app.name, app.spec, spec)
+        or check_foreign_references(draft, spec)
+        or check_volume_ownership(draft, spec, max(app.spec.replicas, spec.replicas))
+        or check_secrets_and_configs(draft, spec)
+        or check_priority_class(draft, spec)
         or port_conflict(draft, spec)
         or domain_port_conflict(draft, spec)
         or route_conflict(draft, spec)
         or dependency_cycle(draft, spec)
-        or _unfit_for_data(draft, spec)
+        or _check_spec_against_data(draft, spec)
     )
 
 
-def _unfit_for_data(draft: Draft, spec: AppSpec) -> Refusal | None:
+def _check_spec_against_data(draft: Draft, spec: AppSpec) -> Refusal | None:
     if upgrading := explain_upgrade_refusal(draft.state, spec.name) or released_conflicts.explain_upgrading(
         draft.state, spec.name
     ):
@@ -188,7 +194,7 @@ def _unfit_for_data(draft: Draft, spec: AppSpec) -> Refusal | None:
     return conflict(f"image: {other}") if other else None
 
 
-def _two_writers(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> Refusal | None:
+def _check_single_writer(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> Refusal | None:
     """Return a refusal if old and new replicas would both write to a volume that allows only one writer."""
     name = deployment.strategy.side_by_side
     if not name or not app.spec.replicas or draft.state.feature_level < FIELDS_SINCE[VolumeMount, "shared"]:
@@ -207,25 +213,25 @@ def _two_writers(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) 
     )
 
 
-def _suspended(draft: Draft, app: App) -> Refusal | None:
+def _check_not_suspended(draft: Draft, app: App) -> Refusal | None:
     """Return a refusal if the app's tenant is suspended, because no replica would start."""
     tenant = draft.state.find_tenant(app.spec.namespace)
     return conflict(f"tenant {tenant.id!r} is suspended") if tenant is not None and tenant.suspended else None
 
 
-def _too_few(app: App, deployment: Deployment) -> Refusal | None:
+def _check_enough_replicas(app: App, deployment: Deployment) -> Refusal | None:
     """Return a refusal if the app has too few replicas for the variants of an A/B test."""
     strategy = deployment.strategy
-    if not isinstance(strategy, ABTesting) or app.spec.replicas >= strategy.least_replicas:
+    if not isinstance(strategy, ABTesting) or app.spec.replicas >= strategy.min_replicas:
         return None
-    beside = "" if len(strategy.variants) == strategy.least_replicas else " beside the present image"
+    beside = "" if len(strategy.variants) == strategy.min_replicas else " beside the present image"
     return conflict(
-        f"app {app.name!r} has {app.spec.replicas} replicas: expected at least {strategy.least_replicas},"
+        f"app {app.name!r} has {app.spec.replicas} replicas: expected at least {strategy.min_replicas},"
         f" for an A/B test of {len(strategy.variants)} variants{beside}"
     )
 
 
-def _busy(draft: Draft, app: App) -> Refusal:
+def _refuse_busy(draft: Draft, app: App) -> Refusal:
     deployment = draft.state.find_deployment(app)
     paused = deployment is not None and deployment.status is DeploymentStatus.PAUSED
     what = "is paused; promote it or roll it back" if paused else "goes on; wait for it or roll it back"
@@ -254,7 +260,7 @@ def promote(draft: Draft, command: PromoteDeployment) -> AnyOutcome:
             return invalid(f"variant: expected one of {', '.join(names)}, got {command.variant!r}")
         if deployment.step > 1:
             return conflict(f"deployment {deployment.id!r} has its winner already")
-        deployment = _choose(deployment, names.index(command.variant))
+        deployment = _choose_variant(deployment, names.index(command.variant))
     elif _waits_for_a_winner(deployment):
         return invalid("variant: expected the name of the winner")
     app = draft.state.apps[deployment.app]
@@ -271,7 +277,7 @@ def promote(draft: Draft, command: PromoteDeployment) -> AnyOutcome:
         step_at_s=draft.time_s if paused else deployment.step_at_s,
         approved_step=deployment.step,
         forgiven=failing if paused else deployment.forgiven,
-        skipped_hooks=_skipped(deployment) if paused else deployment.skipped_hooks,
+        skipped_hooks=_list_skipped_hooks(deployment) if paused else deployment.skipped_hooks,
         message="",
     )
     if command.variant is not None:
@@ -282,7 +288,7 @@ def promote(draft: Draft, command: PromoteDeployment) -> AnyOutcome:
     return Done()
 
 
-def _skipped(deployment: Deployment) -> tuple[str, ...]:
+def _list_skipped_hooks(deployment: Deployment) -> tuple[str, ...]:
     """Return the hooks to skip when a paused deployment is promoted, including the one that may have paused it."""
     hook = deployment.next_hook
     known = deployment.skipped_hooks
@@ -303,26 +309,26 @@ def rollback(draft: Draft, command: RollbackDeployment, *, reason: str = "rolled
     if app is None:
         return not_found("app", deployment.app)
     if deployment.status is DeploymentStatus.PENDING:
-        _give_up(draft, deployment, "rolled back before it was executed")
+        _cancel_pending(draft, deployment, "rolled back before it was executed")
         return Done()
     if deployment.status is DeploymentStatus.ROLLING_BACK and draft.state.feature_level >= REPEATED_ROLLBACKS:
         # A failure may have started the rollback while the request was in flight.
         return Done()
     if deployment.status is DeploymentStatus.COMPLETED:
         if app.rollout:
-            return _busy(draft, app)
+            return _refuse_busy(draft, app)
         if app.revision != deployment.new_revision or deployment.old_revision == app.revision:
             return conflict(f"deployment {deployment.id!r} is not what app {app.name!r} runs now")
         if (app.name, deployment.old_revision) not in draft.state.specs:
             return conflict(f"the revision before deployment {deployment.id!r} is no longer remembered")
-        refusal = _unfit(draft, app, draft.state.specs[app.name, deployment.old_revision])
+        refusal = _check_spec(draft, app, draft.state.specs[app.name, deployment.old_revision])
         if refusal is not None:
             return refusal
     elif deployment.status not in (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED):
         return conflict(f"deployment {deployment.id!r} is {deployment.status}: there is nothing to roll back")
     elif (refusal := _refuse_rollback(draft, deployment)) is not None:
         return refusal
-    deployment = rollout.turn_back(draft, app, deployment, reason)
+    deployment = rollout.begin_rollback(draft, app, deployment, reason)
     rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()
 
@@ -360,7 +366,7 @@ def advance(draft: Draft, command: AdvanceDeployment) -> AnyOutcome:
             if command.winner and command.winner not in deployment.new_revisions:
                 return conflict(f"deployment {deployment.id!r} has no revision {command.winner}")
             if command.winner:
-                deployment = _choose(deployment, deployment.new_revisions.index(command.winner))
+                deployment = _choose_variant(deployment, deployment.new_revisions.index(command.winner))
             return _step(draft, app, deployment, command.message, before)
         case Move.HOOK:
             hook = deployment.next_hook
@@ -388,7 +394,7 @@ def advance(draft: Draft, command: AdvanceDeployment) -> AnyOutcome:
     return Done()
 
 
-def _choose(deployment: Deployment, number: int) -> Deployment:
+def _choose_variant(deployment: Deployment, number: int) -> Deployment:
     """Make the variant at index `number` the only new revision."""
     assert isinstance(deployment.strategy, ABTesting)
     variant = deployment.strategy.variants[number]
@@ -413,14 +419,14 @@ def _step(draft: Draft, app: App, deployment: Deployment, message: str, before: 
 def _take_over(draft: Draft, app: App, deployment: Deployment) -> AnyOutcome:
     if (refusal := _refuse_promotion(draft, deployment)) is not None:
         return _fail(draft, app, deployment, refusal.message)
-    deployment = rollout.take_over(draft, app, deployment)
+    deployment = rollout.promote_spec(draft, app, deployment)
     rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()
 
 
 def _refuse_promotion(draft: Draft, deployment: Deployment) -> Refusal | None:
     spec = draft.state.specs[deployment.app, deployment.new_revision]
-    return port_conflict(draft, spec) or route_conflict(draft, spec) or foreign(draft, spec)
+    return port_conflict(draft, spec) or route_conflict(draft, spec) or check_foreign_references(draft, spec)
 
 
 def _fail(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOutcome:
@@ -441,7 +447,7 @@ def _fail(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOut
         message = f"{reason}; not rolled back, because a previous port or route is no longer available"
         failed = rollout.finish(draft, app, deployment, DeploymentStatus.FAILED, message)
     else:
-        failed = rollout.turn_back(draft, app, deployment, reason)
+        failed = rollout.begin_rollback(draft, app, deployment, reason)
     rollout.emit(draft, EventType.DEPLOYMENT_FAILED, failed)
     return Done()
 
@@ -453,7 +459,7 @@ def _end_one_shot(draft: Draft, app: App, deployment: Deployment, reason: str) -
     """
     stop_hooks(draft, deployment, reason)
     if not deployment.promoted:
-        deployment = rollout.take_over(draft, app, deployment)
+        deployment = rollout.promote_spec(draft, app, deployment)
     return rollout.finish(draft, draft.state.apps[app.name], deployment, DeploymentStatus.FAILED, reason)
 
 

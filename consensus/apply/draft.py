@@ -19,7 +19,7 @@ from consensus.log.entry import CommandId
 from consensus.log.features import ENDING_APPS
 from consensus.model.app import App, ObservedPorts, StoppedApp
 from consensus.model.app_spec import AppSpec
-from consensus.model.audit import REMEMBERED, AuditNote, AuditRecord
+from consensus.model.audit import MAX_AUDIT_RECORDS, AuditNote, AuditRecord
 from consensus.model.cluster import Cluster
 from consensus.model.database import Database
 from consensus.model.deployment import Deployment
@@ -31,7 +31,7 @@ from consensus.model.origin import OnceRecord, Origin
 from consensus.model.run import Run
 from consensus.model.service import Service
 from consensus.model.task import Task
-from consensus.model.tenant import NOTHING, Tenant
+from consensus.model.tenant import NO_USAGE, Tenant
 from consensus.model.user import RevokedToken
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.databases import ends_confirmation, may_commit_alone
@@ -47,10 +47,10 @@ from consensus.store.tenancy import compute_changed_uses, list_counted_rows
 
 K = TypeVar("K")
 V = TypeVar("V")
-REMEMBERED_DEPLOYMENTS = 1000
+MAX_FINISHED_DEPLOYMENTS = 1000
 TOMBSTONE_S = 100 * 24 * 3600.0
 """How long a removed node's tombstone is kept: longer than its certificate is valid."""
-MAX_ONCE = 4096
+MAX_IDEMPOTENCY_KEYS = 4096
 """Maximum number of stored idempotency keys. On reaching it, the older half is dropped."""
 
 
@@ -386,7 +386,7 @@ class Draft:
         if current is not None and self._is_spec_kept(current, revision):
             return
         job = self.state.jobs.get(app)
-        if (job is not None and job.revision == revision) or self._runs_by(app, revision):
+        if (job is not None and job.revision == revision) or self._has_run_at_revision(app, revision):
             return
         if all(self.state.tasks[i].revision != revision for i in self.state.task_ids_by_app.get(app, EMPTY)):
             self._index_awaited((app, revision), self.state.specs.get((app, revision)), None)
@@ -400,7 +400,7 @@ class Draft:
         deployment = self.state.find_deployment(app)
         return deployment is not None and revision in (deployment.old_revision, *deployment.new_revisions)
 
-    def _runs_by(self, owner: str, revision: int) -> bool:
+    def _has_run_at_revision(self, owner: str, revision: int) -> bool:
         return any(self.state.runs[i].revision == revision for i in self.state.run_ids_by_owner.get(owner, EMPTY))
 
     def put_job(self, job: Job) -> None:
@@ -426,10 +426,10 @@ class Draft:
         self.forget_unused_specs(run.owner, [run.revision])
 
     def put_deployment(self, deployment: Deployment) -> None:
-        """Store a deployment, and prune the oldest finished ones beyond `REMEMBERED_DEPLOYMENTS`."""
+        """Store a deployment, and prune the oldest finished ones beyond `MAX_FINISHED_DEPLOYMENTS`."""
         self._put("deployments", deployment.id, deployment)
         finished = self.state.get_members(lookups.DEPLOYMENTS_BY_END, True)
-        if (excess := len(finished) - REMEMBERED_DEPLOYMENTS) > 0:
+        if (excess := len(finished) - MAX_FINISHED_DEPLOYMENTS) > 0:
             rows = self.state.deployments
             for _, key in nsmallest(excess, ((rows[key].created_at_s, key) for key in finished)):
                 self._delete("deployments", key)
@@ -488,13 +488,13 @@ class Draft:
             by_namespace = by_namespace.delete(namespace)
         return by_namespace
 
-    def count_use(self) -> Steps[None]:
+    def update_usage(self) -> Steps[None]:
         """Update the quota usage index, in one pass for everything that the draft has written."""
         rows = frozenset(list_counted_rows(self.before, self.state, self.written))
         if rows and (changed := (yield from compute_changed_uses(self.before, self.state, rows))):
             self.recounted = frozenset(changed)
             use = self.before.use_by_namespace.update(changed)
-            for namespace in [name for name, amount in changed.items() if amount == NOTHING]:
+            for namespace in [name for name, amount in changed.items() if amount == NO_USAGE]:
                 use = use.delete(namespace)
             self.state = msgspec.structs.replace(self.state, use_by_namespace=use)
 
@@ -510,13 +510,13 @@ class Draft:
         fields = {name: getattr(note, name) for name in AuditNote.__struct_fields__}
         record = AuditRecord(number=number, index=self.index, **fields)
         self._put("audit", number, record, next_audit_number=number + 1)
-        if number - REMEMBERED in self.state.audit:
-            self._delete("audit", number - REMEMBERED)
+        if number - MAX_AUDIT_RECORDS in self.state.audit:
+            self._delete("audit", number - MAX_AUDIT_RECORDS)
 
     def put_once(self, record: OnceRecord) -> None:
         """Remember an idempotency key, and forget the older half if there are too many."""
         known = self.state.once
-        if len(known) >= MAX_ONCE:
-            for old in sorted(known.values(), key=lambda r: (r.time_s, r.key))[: MAX_ONCE // 2]:
+        if len(known) >= MAX_IDEMPOTENCY_KEYS:
+            for old in sorted(known.values(), key=lambda r: (r.time_s, r.key))[: MAX_IDEMPOTENCY_KEYS // 2]:
                 self._delete("once", old.key)
         self._put("once", record.key, record)

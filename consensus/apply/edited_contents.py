@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.namespace import short
 from consensus.model.stack_contents import StackContents
 from consensus.model.stack_rendering import Rendering
@@ -73,7 +73,7 @@ def _list_used_versions(state: State, stack: str, service: str) -> Iterator[tupl
     """Yield (table, name, version) for each secret and config file that an app uses, or is about to use."""
     if (app := find_row(state, "apps", stack, service)) is None:
         return
-    spec = find_coming_spec(state, app)
+    spec = find_target_spec(state, app)
     for table in FIELDS:
         for mount in list_data_mounts(spec, table):
             if not mount.is_fixed and mount.on_change != "none" and (row := getattr(state, table).get(mount.name)):

@@ -18,14 +18,18 @@ def encrypt(draft: Draft, command: EncryptOverlay) -> AnyOutcome:
     cluster = draft.state.cluster
     if cluster is None:
         return conflict("the cluster is not founded yet")
-    reason = _requirement(draft) if command.encryption is Encryption.OFF else _obstacle(draft, command.encryption)
+    reason = (
+        _explain_required(draft)
+        if command.encryption is Encryption.OFF
+        else _explain_blocker(draft, command.encryption)
+    )
     if reason is not None:
         return conflict(reason)
     draft.put_cluster(replace(cluster, network=replace(cluster.network, encryption=command.encryption)))
     return Done()
 
 
-def _requirement(draft: Draft) -> str | None:
+def _explain_required(draft: Draft) -> str | None:
     """Return why encryption must stay enabled, or None."""
     requiring = sorted(name for name, policy in draft.state.network_policies.items() if policy.encryption_required)
     if not requiring:
@@ -33,16 +37,16 @@ def _requirement(draft: Draft) -> str | None:
     return f"network policy {requiring[0]!r} has encryption_required: change or delete it first"
 
 
-def _obstacle(draft: Draft, encryption: Encryption) -> str | None:
+def _explain_blocker(draft: Draft, encryption: Encryption) -> str | None:
     """Return why encryption cannot be enabled, or None."""
     for node in sorted(draft.state.nodes.values(), key=lambda node: node.id):
-        reason = _missing_on(node, encryption)
+        reason = _explain_unsupported(node, encryption)
         if reason is not None:
             return f"node {node.id!r} cannot encrypt: {reason}"
     return None
 
 
-def _missing_on(node: Node, encryption: Encryption) -> str | None:
+def _explain_unsupported(node: Node, encryption: Encryption) -> str | None:
     if node.facts.overlay is OverlayMode.OFF or node.status is not NodeStatus.READY:
         # A node that returns later and cannot encrypt reports a degraded overlay.
         return None

@@ -24,7 +24,7 @@ from consensus.model.pipeline_stack import DeployedCommit, Fingerprints
 from consensus.model.stack_deploy import StackDeployStatus, make_deploy_id
 from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_state import CurrentDeploy
-from consensus.queries.git_stacks import find_commit, find_last_result, find_stack_pipeline, find_wanted_run
+from consensus.queries.git_stacks import find_commit, find_desired_run, find_last_result, find_stack_pipeline
 from consensus.queries.stack_deploys import list_deploys
 from consensus.queries.stack_drift import take_fingerprint, take_fingerprints
 from consensus.queries.stack_rendering import find_rendering
@@ -104,7 +104,7 @@ def record_repair(draft: Draft, stack: str) -> None:
     pipeline, current = find_stack_pipeline(state, stack), find_current_deploy(state, stack)
     if state.feature_level < STACK_INTENT or pipeline is None or pipeline.installed is None or current is None:
         return
-    run = find_wanted_run(state, pipeline)
+    run = find_desired_run(state, pipeline)
     if run is None or run.commit is None or run.ended_at_s is None or not _is_repaired(state, run, current):
         return
     draft.put(replace(run, deployed_by=current.number))
@@ -139,7 +139,7 @@ def _is_rollback(state: State, pipeline: Pipeline, current: CurrentDeploy) -> bo
     if source.run_id and not current.restore:
         run = state.pipeline_runs.get(source.run_id)
         return run is not None and run.reason == "rollback"
-    wanted = find_wanted_run(state, pipeline) if state.feature_level >= STACK_INTENT else None
+    wanted = find_desired_run(state, pipeline) if state.feature_level >= STACK_INTENT else None
     if wanted is not None and wanted.commit is not None and wanted.commit.hash == source.commit:
         return False
     return deployed is not None and (deployed.is_rollback or deployed.commit.hash != source.commit)

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
 from consensus.apply.rollout import scale_deployment
-from consensus.apply.slots import free_slots, wanted_by_slot
-from consensus.apply.task import mint_task, retire
+from consensus.apply.slots import desired_tasks_by_slot, free_slots
+from consensus.apply.task import create_task, retire
 from consensus.commands import PlaceGlobalApp
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 
@@ -24,7 +24,7 @@ def place(draft: Draft, command: PlaceGlobalApp) -> AnyOutcome:
         return conflict(f"app {app.name!r} is not global")
     nodes = [node_id for node_id in command.node_ids if node_id in draft.state.nodes]
     places = {slot: node_id for slot, node_id in app.places.items() if node_id in nodes}
-    slots = wanted_by_slot(draft.state.list_app_tasks(app.name))
+    slots = desired_tasks_by_slot(draft.state.list_app_tasks(app.name))
     for slot, tasks in slots.items():
         if slot not in places:
             for task in tasks:
@@ -39,5 +39,5 @@ def place(draft: Draft, command: PlaceGlobalApp) -> AnyOutcome:
         scale_deployment(draft, app, len(nodes))
     else:
         for slot in sorted(added):
-            mint_task(draft, app, slot)
+            create_task(draft, app, slot)
     return Done()

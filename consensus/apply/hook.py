@@ -21,7 +21,7 @@ from consensus.model.run import JobRunStatus
 
 _FORMER_TIMEOUT_S = 600.0
 """Version 0.5's default hook timeout, kept so that its nodes apply an entry with the same result."""
-_OWN = (
+_REPLICA_ONLY_FIELDS = (
     "health_check",
     "startup_check",
     "readiness_check",
@@ -45,7 +45,7 @@ def begin_hook(draft: Draft, app: App, deployment: Deployment, name: str) -> Dep
     hook = None if hooks is None else hooks.named(name)
     assert hook is not None, f"{deployment.id} has no hook {name}"
     revision = deployment.old_revision if name == "rollback" else deployment.new_revision
-    spec = _spec(draft.state.specs.get((app.name, revision), app.spec), hook, deployment)
+    spec = _make_hook_spec(draft.state.specs.get((app.name, revision), app.spec), hook, deployment)
     stored = draft.put_spec(spec)
     policy = hook.policy
     if policy.timeout_s is None and draft.state.feature_level < PATIENT_ROLLOUTS:
@@ -54,14 +54,14 @@ def begin_hook(draft: Draft, app: App, deployment: Deployment, name: str) -> Dep
     return replace(deployment, hook_runs=(*deployment.hook_runs, HookRun(name, run.id)))
 
 
-def _spec(base: AppSpec, hook: Hook, deployment: Deployment) -> AppSpec:
+def _make_hook_spec(base: AppSpec, hook: Hook, deployment: Deployment) -> AppSpec:
     plain = AppSpec(name=base.name, image=base.image)
     namespace, name = split(base.name)
     base = _without_own_volumes(base)
     where = {"HIVEMIND_APP": name, **({} if namespace is None else {"HIVEMIND_NAMESPACE": namespace})}
     return replace(
         base,
-        **{name: getattr(plain, name) for name in _OWN},
+        **{name: getattr(plain, name) for name in _REPLICA_ONLY_FIELDS},
         name=deployment.id,
         **image_fields(base if hook.image is None else hook),
         command=hook.argv,
@@ -80,7 +80,7 @@ def _without_own_volumes(spec: AppSpec) -> AppSpec:
         return [mount for mount in mounts if not mount.per_replica]
 
     spec = replace(spec, volumes=shared(spec.volumes))
-    return spec.with_sides(lambda side: replace(side, volumes=shared(side.volumes)))
+    return spec.map_side_containers(lambda side: replace(side, volumes=shared(side.volumes)))
 
 
 def stop_hooks(draft: Draft, deployment: Deployment, reason: str) -> None:

@@ -10,7 +10,7 @@ from consensus.model.event import EventType
 from consensus.model.image_scan import ImageScan, severity_counts
 from consensus.outcomes import AnyOutcome, Done
 
-REMEMBERED = 1000
+MAX_SCAN_RESULTS = 1000
 """Maximum number of stored scan results. The oldest is evicted first.
 
 Running images are rescanned on each update of the vulnerability database, so the oldest results belong to unused
@@ -29,7 +29,7 @@ def record(draft: Draft, command: RecordImageScan) -> AnyOutcome:
         has_newer_data = completes or scan.data_updated_at_s > known.data_updated_at_s
         later = {*known.later, *(now - before if has_newer_data else ())} & now
         scan = replace(scan, later=sorted(later))
-    elif len(scans) >= REMEMBERED:
+    elif len(scans) >= MAX_SCAN_RESULTS:
         oldest = min(scans.values(), key=lambda one: (one.scanned_at_s, one.key))
         draft.delete(ImageScan, oldest.key)
     draft.put(scan)

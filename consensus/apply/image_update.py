@@ -13,7 +13,7 @@ from consensus.commands import CreateDeployment, DeployNewImages, RecordImageChe
 from consensus.model.app import App
 from consensus.model.deployment import Change
 from consensus.model.image import pinned
-from consensus.model.image_pin import images_of, map_tags, replace_digests, with_digests
+from consensus.model.image_pin import digests_by_image, images_of, replace_digests, with_digests
 from consensus.model.image_update import ImageCheck, NewImage
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.image_updates import list_due_images, list_rolled_back
@@ -39,7 +39,9 @@ def _pin(new: NewImage) -> str:
 def _list_past_images(state: State, app: App) -> set[str]:
     """Return the images in the app's history, and those that it was rolled back from."""
     past = {image for entry in app.history for image in images_of(state.specs[app.name, entry.revision])}
-    return past | {pinned(tag, digest) for tag in map_tags(app.spec) for digest in list_rolled_back(state, app.name)}
+    return past | {
+        pinned(tag, digest) for tag in digests_by_image(app.spec) for digest in list_rolled_back(state, app.name)
+    }
 
 
 def deploy(draft: Draft, command: DeployNewImages) -> AnyOutcome:

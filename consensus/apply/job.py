@@ -5,13 +5,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import run as runs
-from consensus.apply.app import unknown_priority
-from consensus.apply.data_pins import newest_versions, pinned, unknown_data
+from consensus.apply.app import check_priority_class
+from consensus.apply.data_pins import check_secrets_and_configs, newest_versions, pinned
 from consensus.apply.draft import Draft
-from consensus.apply.namespace import foreign, moved
+from consensus.apply.namespace import check_foreign_references, check_same_namespace
 from consensus.apply.security_policy import refused_images
 from consensus.apply.task import retire
-from consensus.apply.volume import provide_volumes
+from consensus.apply.volume import ensure_volumes
 from consensus.commands import (
     AttemptRun,
     CreateJob,
@@ -29,7 +29,7 @@ from consensus.log.features import SCHEDULED_SERVICES
 from consensus.model.cluster import REHEARSAL
 from consensus.model.event import EventType
 from consensus.model.job import Job
-from consensus.model.namespace import in_url
+from consensus.model.namespace import format_for_url
 from consensus.model.run import JobRunStatus, Run
 from consensus.outcomes import AnyOutcome, Done, RunStarted, conflict, not_found
 from consensus.queries.confinement import confines
@@ -41,13 +41,13 @@ from consensus.store.tenancy import compute_run_use, count_active_runs, describe
 def create(draft: Draft, command: CreateJob) -> AnyOutcome:
     spec = command.spec
     if spec.name in draft.state.jobs:
-        return conflict(f"job {spec.name!r} already exists; PUT /jobs/{in_url(spec.name)} changes it")
+        return conflict(f"job {spec.name!r} already exists; PUT /jobs/{format_for_url(spec.name)} changes it")
     if spec.name in draft.state.apps:
         return conflict(f"an app is called {spec.name!r}: its containers and the job's could not be told apart")
     refusal = (
-        foreign(draft, spec)
-        or unknown_data(draft, spec)
-        or unknown_priority(draft, spec)
+        check_foreign_references(draft, spec)
+        or check_secrets_and_configs(draft, spec)
+        or check_priority_class(draft, spec)
         or refused_images(draft, spec)
     )
     if refusal is not None:
@@ -62,7 +62,7 @@ def create(draft: Draft, command: CreateJob) -> AnyOutcome:
         confined=confines(draft.state, draft.reach),
     )
     draft.put_job(job)
-    provide_volumes(draft, spec)
+    ensure_volumes(draft, spec)
     return _begin_if_single(draft, job, "created") or Done()
 
 
@@ -101,10 +101,10 @@ def update(draft: Draft, command: UpdateJob) -> AnyOutcome:
     if job is None:
         return not_found("job", spec.name)
     refusal = (
-        moved(spec.name, job.spec, spec)
-        or foreign(draft, spec)
-        or unknown_data(draft, spec)
-        or unknown_priority(draft, spec)
+        check_same_namespace(spec.name, job.spec, spec)
+        or check_foreign_references(draft, spec)
+        or check_secrets_and_configs(draft, spec)
+        or check_priority_class(draft, spec)
         or refused_images(draft, spec)
     )
     if refusal is not None:
@@ -123,7 +123,7 @@ def update(draft: Draft, command: UpdateJob) -> AnyOutcome:
         job = replace(job, scheduled_until_s=draft.time_s, skipped="")
     draft.put_job(job)
     draft.forget_unused_specs(job.name, [before.revision])
-    provide_volumes(draft, spec)
+    ensure_volumes(draft, spec)
     return _begin_if_single(draft, job, "created") or Done()
 
 
@@ -140,16 +140,16 @@ def suspend(draft: Draft, command: SuspendJob) -> AnyOutcome:
     return _begin_if_single(draft, job, "created") or Done()
 
 
-def _active(draft: Draft, job: Job) -> list[Run]:
+def _list_active_runs(draft: Draft, job: Job) -> list[Run]:
     return [run for run in draft.state.list_runs(job.name) if not run.status.finished]
 
 
-def _make_way(draft: Draft, job: Job) -> str:
+def _apply_concurrency_policy(draft: Draft, job: Job) -> str:
     """Enforce the concurrency policy before a new run. Return why the run cannot start, or "".
 
     With the policy `replace`, this stops the active runs.
     """
-    active = _active(draft, job)
+    active = _list_active_runs(draft, job)
     if active and job.spec.concurrency_policy == "forbid":
         return f"run {active[0].id} goes on, and concurrency_policy is forbid"
     if job.spec.concurrency_policy == "replace":
@@ -164,7 +164,7 @@ def trigger(draft: Draft, command: TriggerJob) -> AnyOutcome:
         return not_found("job", command.name)
     if hold := explain_hold(draft.state, job):
         return conflict(f"the new version of job {job.name!r} {hold}")
-    obstacle = _make_way(draft, job) or _no_room(draft, job)
+    obstacle = _apply_concurrency_policy(draft, job) or _explain_tenant_limit(draft, job)
     if obstacle:
         return conflict(obstacle)
     return _begin(draft, job, "manual")
@@ -183,7 +183,7 @@ def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
         return Done()
     job = replace(job, scheduled_until_s=command.scheduled_at_s)
     stop = REHEARSAL if draft.state.is_rehearsal else explain_stop(draft.state, "job", job.name, draft.time_s)
-    skipped = command.skip or stop or _make_way(draft, job) or _no_room(draft, job)
+    skipped = command.skip or stop or _apply_concurrency_policy(draft, job) or _explain_tenant_limit(draft, job)
     if skipped:
         at = format_utc(command.scheduled_at_s)
         draft.put_job(replace(job, skipped=f"{at}: {skipped}"))
@@ -199,7 +199,7 @@ def release(draft: Draft, command: ReleaseJob) -> AnyOutcome:
     return Done()
 
 
-def _no_room(draft: Draft, job: Job) -> str:
+def _explain_tenant_limit(draft: Draft, job: Job) -> str:
     """Return why the tenant's quotas or its suspension forbid another run, or "" if they allow it."""
     tenant = draft.state.find_tenant(job.spec.namespace)
     if tenant is not None and tenant.suspended:

@@ -8,7 +8,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from consensus.apply.naming import as_written
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.added_database import find_added_volume
 from consensus.model.anonymous_volume import upgraded
 from consensus.model.app_spec import AppSpec
@@ -38,7 +38,7 @@ def follow_newest(spec: W) -> W:
 def normalize(spec: W) -> W:
     """Return `spec` without the values that the cluster fills in: image digests, secret and config versions."""
     spec = replace(follow_newest(spec), image_digest="", image_architectures=[])
-    spec = spec.with_sides(lambda side: replace(side, image_digest="", image_architectures=[]))
+    spec = spec.map_side_containers(lambda side: replace(side, image_digest="", image_architectures=[]))
     return upgraded(spec) if isinstance(spec, AppSpec) else spec  # type: ignore[return-value]
 
 
@@ -66,7 +66,7 @@ def _compare(state: State, stack: str, rendering: Rendering) -> Iterator[tuple[s
         if (app := find_row(state, "apps", stack, name)) is None:
             yield name, [DELETED]
             continue
-        live = as_written(state, find_coming_spec(state, app), pins=True)
+        live = as_written(state, find_target_spec(state, app), pins=True)
         if name in rendering.unsized or not has_fixed_replicas(live):
             live = replace(live, replicas=spec.replicas)
         # Deploys keep the image that an added database's data needs, as after an upgrade.

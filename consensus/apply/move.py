@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
-from consensus.apply.task import mint_task, retire
+from consensus.apply.task import create_task, retire
 from consensus.commands import CancelMove, MoveTask
 from consensus.model.move import Move
 from consensus.model.task import TaskState
@@ -32,7 +32,7 @@ def begin(draft: Draft, command: MoveTask) -> AnyOutcome:
     ):
         return Done()
     draft.put(Move(task_id=task.id, node_id=node.id, began_at_s=draft.time_s, reason=command.reason))
-    successor = mint_task(draft, app, task.slot, task.revision)
+    successor = create_task(draft, app, task.slot, task.revision)
     status = replace(successor.status, state=TaskState.ASSIGNED)
     draft.put_task(replace(successor, node_id=node.id, placement_message=command.reason, status=status))
     return Done()

@@ -8,14 +8,14 @@ from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, conflict
 
 
-def moved(name: str, before: WorkloadSpec, after: WorkloadSpec) -> Refusal | None:
+def check_same_namespace(name: str, before: WorkloadSpec, after: WorkloadSpec) -> Refusal | None:
     """Return a refusal if `after` is in a different namespace from `before`."""
     if before.namespace == after.namespace:
         return None
     return conflict(f"namespace: {name!r} is in {before.namespace!r}; to move it, delete it and create it again")
 
 
-def foreign(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
+def check_foreign_references(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
     """Return a refusal if `spec` uses a volume or a service of another namespace."""
     state = draft.state
     for mount in spec.all_volumes:

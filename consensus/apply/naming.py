@@ -40,14 +40,14 @@ class _Misplaced(Exception):
     """A name specifies a namespace that is not allowed there. The message names the field."""
 
 
-def resolved(draft: Draft, command: commands.AnyCommand) -> commands.AnyCommand | Refusal:
+def resolve_names(draft: Draft, command: commands.AnyCommand) -> commands.AnyCommand | Refusal:
     """Return `command` with its names resolved to row keys, or a refusal if a name is in the wrong namespace.
 
     While the cluster may contain nodes without per-namespace names, each name is its own key.
     """
     if draft.state.feature_level < NAMES_PER_NAMESPACE:
         return command
-    naming = _NAMING.get(type(command))
+    naming = _RESOLVERS.get(type(command))
     try:
         if naming is not None:
             return naming(draft, command)
@@ -56,7 +56,7 @@ def resolved(draft: Draft, command: commands.AnyCommand) -> commands.AnyCommand 
         return invalid(str(error))
 
 
-def placed(name: str, namespace: str) -> tuple[str, str]:
+def split_new_name(name: str, namespace: str) -> tuple[str, str]:
     """Return (namespace, bare name) for a new row. Raises `ValueError` if `name` has a conflicting namespace."""
     given, bare = split(name)
     if given is not None and namespace not in (DEFAULT, given):
@@ -64,16 +64,16 @@ def placed(name: str, namespace: str) -> tuple[str, str]:
     return given or namespace, bare
 
 
-def _new(state: State, name: str, namespace: str, *tables: str) -> dict[str, str]:
+def _resolve_new_name(state: State, name: str, namespace: str, *tables: str) -> dict[str, str]:
     """Return the values of the `name` (its key) and `namespace` fields for a new row."""
     try:
-        namespace, bare = placed(name, namespace)
+        namespace, bare = split_new_name(name, namespace)
     except ValueError as error:
         raise _Misplaced(str(error)) from None
     return {"name": find_or_make_key(map_namespaces(state, *tables), namespace, bare), "namespace": namespace}
 
 
-def _own(state: State, namespace: str, field: str, reference: str, table: str) -> str:
+def _resolve_in_namespace(state: State, namespace: str, field: str, reference: str, table: str) -> str:
     """Resolve a reference to a row that must be in `namespace`. Raises `_Misplaced` otherwise."""
     given, name = split(reference)
     if given not in (None, namespace):
@@ -81,7 +81,7 @@ def _own(state: State, namespace: str, field: str, reference: str, table: str) -
     return find_or_make_key(map_namespaces(state, table), namespace, name)
 
 
-def _referred(draft: Draft, namespace: str, table: str) -> Change:
+def _make_reference_resolver(draft: Draft, namespace: str, table: str) -> Change:
     home = map_namespaces(draft.state, table)
     return lambda reference: resolve_reference(home, namespace, reference, sees=draft.may_reveal)
 
@@ -97,10 +97,10 @@ def _spec(draft: Draft, spec: W, **named: str) -> W:
     }
     spec = _renamed(
         spec,
-        volume=lambda name: _own(state, namespace, places[name], name, "volumes"),
-        app=_referred(draft, namespace, "apps"),
-        service=_referred(draft, namespace, "services"),
-        data=lambda table, name, path: _own(state, namespace, path, name, table),
+        volume=lambda name: _resolve_in_namespace(state, namespace, places[name], name, "volumes"),
+        app=_make_reference_resolver(draft, namespace, "apps"),
+        service=_make_reference_resolver(draft, namespace, "services"),
+        data=lambda table, name, path: _resolve_in_namespace(state, namespace, path, name, table),
     )
     if not isinstance(spec, AppSpec):
         return spec
@@ -109,11 +109,12 @@ def _spec(draft: Draft, spec: W, **named: str) -> W:
         changes["ports"] = [_port(state, namespace, i, port) for i, port in enumerate(spec.ports)]
     if spec.aliases:
         changes["aliases"] = [
-            _own(state, namespace, f"aliases[{i}]", alias, "services") for i, alias in enumerate(spec.aliases)
+            _resolve_in_namespace(state, namespace, f"aliases[{i}]", alias, "services")
+            for i, alias in enumerate(spec.aliases)
         ]
     if any(route.basic_auth for route in spec.routes):
         changes["routes"] = [_route(state, namespace, i, route) for i, route in enumerate(spec.routes)]
-    service = _own(state, namespace, "service", spec.service or short(spec.name), "services")
+    service = _resolve_in_namespace(state, namespace, "service", spec.service or short(spec.name), "services")
     if service != (spec.service or spec.name):
         changes["service"] = service
     return replace(spec, **changes) if changes else spec
@@ -122,20 +123,22 @@ def _spec(draft: Draft, spec: W, **named: str) -> W:
 def _port(state: State, namespace: str, number: int, port: Port) -> Port:
     if port.service is None:
         return port
-    return replace(port, service=_own(state, namespace, f"ports[{number}].service", port.service, "services"))
+    return replace(
+        port, service=_resolve_in_namespace(state, namespace, f"ports[{number}].service", port.service, "services")
+    )
 
 
 def _route(state: State, namespace: str, number: int, route: HttpRoute) -> HttpRoute:
     if route.basic_auth is None:
         return route
     place = f"routes[{number}].basic_auth"
-    return replace(route, basic_auth=_own(state, namespace, place, route.basic_auth, "secrets"))
+    return replace(route, basic_auth=_resolve_in_namespace(state, namespace, place, route.basic_auth, "secrets"))
 
 
 def _renamed(spec: W, *, volume: Change, app: Change, service: Change, data: data_uses.Renamed) -> W:
     changes: dict[str, Any] = {}
     if spec.all_volumes:
-        spec = spec.remounted(lambda mount: replace(mount, name=volume(mount.name)))
+        spec = spec.map_volume_mounts(lambda mount: replace(mount, name=volume(mount.name)))
     if spec.service_affinity:
         changes["service_affinity"] = with_values(spec.service_affinity, {"app": app, "service": service})
     if isinstance(spec, AppSpec | JobSpec) and spec.depends_on:
@@ -145,7 +148,9 @@ def _renamed(spec: W, *, volume: Change, app: Change, service: Change, data: dat
 
 def _deploy(draft: Draft, command: commands.DeployApp | commands.CreateJob) -> commands.AnyCommand:
     spec = command.spec
-    return replace(command, spec=_spec(draft, spec, **_new(draft.state, spec.name, spec.namespace, *WORKLOADS)))
+    return replace(
+        command, spec=_spec(draft, spec, **_resolve_new_name(draft.state, spec.name, spec.namespace, *WORKLOADS))
+    )
 
 
 def _update_job(draft: Draft, command: commands.UpdateJob) -> commands.AnyCommand:
@@ -161,7 +166,9 @@ def _change_app(draft: Draft, command: commands.CreateDeployment) -> commands.An
 
 def _volume(draft: Draft, command: commands.CreateVolume) -> commands.AnyCommand:
     volume = command.volume
-    return replace(command, volume=replace(volume, **_new(draft.state, volume.name, volume.namespace, "volumes")))
+    return replace(
+        command, volume=replace(volume, **_resolve_new_name(draft.state, volume.name, volume.namespace, "volumes"))
+    )
 
 
 def _schedule(draft: Draft, command: commands.CreateBackupSchedule) -> commands.AnyCommand:
@@ -170,7 +177,9 @@ def _schedule(draft: Draft, command: commands.CreateBackupSchedule) -> commands.
     namespace = map_namespaces(state, "volumes")(spec.volume)
     if namespace is None:
         return command
-    return replace(command, spec=replace(spec, name=_own(state, namespace, "name", spec.name, "backup_schedules")))
+    return replace(
+        command, spec=replace(spec, name=_resolve_in_namespace(state, namespace, "name", spec.name, "backup_schedules"))
+    )
 
 
 def _update_schedule(draft: Draft, command: commands.UpdateBackupSchedule) -> commands.AnyCommand:
@@ -179,11 +188,13 @@ def _update_schedule(draft: Draft, command: commands.UpdateBackupSchedule) -> co
     namespace = map_namespaces(state, "backup_schedules")(spec.name)
     if namespace is None:
         return command
-    return replace(command, spec=replace(spec, volume=_own(state, namespace, "volume", spec.volume, "volumes")))
+    return replace(
+        command, spec=replace(spec, volume=_resolve_in_namespace(state, namespace, "volume", spec.volume, "volumes"))
+    )
 
 
 def _service(draft: Draft, command: commands.CreateService) -> commands.AnyCommand:
-    named = _new(draft.state, command.name, command.namespace, "services")
+    named = _resolve_new_name(draft.state, command.name, command.namespace, "services")
     return replace(command, **named, weights=_weights(draft, named["namespace"], command.weights))
 
 
@@ -195,7 +206,7 @@ def _update_service(draft: Draft, command: commands.UpdateService) -> commands.A
 def _row(draft: Draft, command: CreateRow[Any]) -> commands.AnyCommand:
     table, row = find_command_table(type(command)), command.row
     if table.name in NAMED_TABLES:
-        row = replace(row, **_new(draft.state, row.name, row.namespace, table.name))
+        row = replace(row, **_resolve_new_name(draft.state, row.name, row.namespace, table.name))
     return cast("commands.AnyCommand", replace(command, row=row))
 
 
@@ -203,16 +214,21 @@ def _named_row(
     draft: Draft, command: commands.CreateSecret | commands.CreateConfigFile | commands.CreateCertificate
 ) -> commands.AnyCommand:
     row = command.row
-    return replace(command, row=replace(row, **_new(draft.state, row.name, row.namespace, TABLE_OF[type(row)].name)))
+    return replace(
+        command, row=replace(row, **_resolve_new_name(draft.state, row.name, row.namespace, TABLE_OF[type(row)].name))
+    )
 
 
 def _weights(draft: Draft, namespace: str, weights: Mapping[str, int] | None) -> dict[str, int] | None:
     if weights is None:
         return None
-    return {_own(draft.state, namespace, f"weights.{app}", app, "apps"): weight for app, weight in weights.items()}
+    return {
+        _resolve_in_namespace(draft.state, namespace, f"weights.{app}", app, "apps"): weight
+        for app, weight in weights.items()
+    }
 
 
-_NAMING: Mapping[type[commands.Command], Callable[[Draft, Any], commands.AnyCommand]] = {
+_RESOLVERS: Mapping[type[commands.Command], Callable[[Draft, Any], commands.AnyCommand]] = {
     commands.DeployApp: _deploy,
     commands.CreateJob: _deploy,
     commands.UpdateJob: _update_job,
@@ -233,7 +249,7 @@ _NAMING: Mapping[type[commands.Command], Callable[[Draft, Any], commands.AnyComm
 
 
 def as_written(state: State, spec: W, *, pins: bool = False) -> W:
-    """Return a stored `spec` as a user would write it, with keys turned back into names. Inverts `resolved`.
+    """Return a stored `spec` as a user would write it, with keys turned back into names. Inverts `resolve_names`.
 
     If `pins` is true, keep the secret and config versions that the cluster chose, so that a rollback can return to
     them.

@@ -14,16 +14,16 @@ def create(draft: Draft, command: CreateNetworkPolicy) -> AnyOutcome:
     name = command.row.name
     if name in draft.state.network_policies:
         return conflict(f"network policy {name!r} already exists; PUT /security/network-policies/{name} replaces it")
-    return _unencrypted(draft, command.row) or rows.create(draft, command)
+    return _check_encryption(draft, command.row) or rows.create(draft, command)
 
 
 def update(draft: Draft, command: UpdateNetworkPolicy) -> AnyOutcome:
-    if command.row.name in draft.state.network_policies and (refusal := _unencrypted(draft, command.row)):
+    if command.row.name in draft.state.network_policies and (refusal := _check_encryption(draft, command.row)):
         return refusal
     return rows.update(draft, command)
 
 
-def _unencrypted(draft: Draft, policy: NetworkPolicy) -> Refusal | None:
+def _check_encryption(draft: Draft, policy: NetworkPolicy) -> Refusal | None:
     cluster = draft.state.cluster
     if not policy.encryption_required or (cluster is not None and cluster.network.encryption is not Encryption.OFF):
         return None

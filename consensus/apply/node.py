@@ -31,7 +31,7 @@ from consensus.model.node import ConditionKind, Node, NodeCondition, NodeFacts, 
 from consensus.model.operation import Step
 from consensus.model.task import Health, Task, TaskState
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.leaving import explain_last
+from consensus.queries.leaving import explain_last_node
 from consensus.queries.operations import list_node_conflicts
 from consensus.queries.resumption import map_interrupted
 from consensus.queries.stack_deploys import is_migration
@@ -54,7 +54,7 @@ def health_word(node: Node) -> str:
     return "degraded" if word == "healthy" and node.obstacle is not None else word
 
 
-def _too_old(draft: Draft, node_id: str, facts: NodeFacts) -> AnyOutcome | None:
+def _check_feature_level(draft: Draft, node_id: str, facts: NodeFacts) -> AnyOutcome | None:
     level = draft.state.feature_level
     if facts.feature_level >= level:
         return None
@@ -71,7 +71,7 @@ def _refuse_floating(draft: Draft, facts: NodeFacts) -> AnyOutcome | None:
 
 
 def add(draft: Draft, command: AddNode) -> AnyOutcome:
-    refusal = _too_old(draft, command.node_id, command.facts) or _refuse_floating(draft, command.facts)
+    refusal = _check_feature_level(draft, command.node_id, command.facts) or _refuse_floating(draft, command.facts)
     if refusal is not None:
         return refusal
     known = draft.state.nodes.get(command.node_id)
@@ -103,7 +103,7 @@ def add(draft: Draft, command: AddNode) -> AnyOutcome:
             subnet6=known.subnet6 if known else None,
         )
     )
-    subnets.settle(draft)
+    subnets.allocate_subnets(draft)
     return Done()
 
 
@@ -119,7 +119,7 @@ def start(draft: Draft, command: StartNode) -> AnyOutcome:
         return not_found("node", command.node_id)
     if node.status is NodeStatus.LEFT:
         return conflict(f"node {node.id!r} has left the cluster; join it again with a token")
-    refusal = _too_old(draft, node.id, command.facts) or _refuse_floating(draft, command.facts)
+    refusal = _check_feature_level(draft, node.id, command.facts) or _refuse_floating(draft, command.facts)
     if refusal is not None:
         return refusal
     started = replace(node, boot_id=command.boot_id, facts=command.facts, overlay=None, taken_ports=(), host_paths={})
@@ -129,7 +129,7 @@ def start(draft: Draft, command: StartNode) -> AnyOutcome:
         task = draft.state.tasks.get(task_id)
         if task is not None and task.node_id == node.id and task.status.serves:
             draft.put_task(replace(task, status=replace(task.status, health=Health.UNREADY)))
-    subnets.settle(draft)
+    subnets.allocate_subnets(draft)
     started = draft.state.nodes[node.id]
     _change_status(draft, started, NodeStatus.READY, "")
     return Done()
@@ -193,7 +193,7 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     node = draft.state.nodes.get(command.node_id)
     if node is None:
         return not_found("node", command.node_id)
-    if command.unless_last and (reason := explain_last(draft.state, node.id)):
+    if command.unless_last and (reason := explain_last_node(draft.state, node.id)):
         return conflict(reason)
     # All nodes must use the same order, because the ids of the successors depend on it.
     tasks = sorted(draft.state.list_node_tasks(node.id), key=lambda task: task.id)
@@ -221,7 +221,7 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
             alert.resolve(draft, ResolveAlert(kind.id_of(node.id)))
     alert.resolve_kind(draft, AlertKind.DISK_SLOW, node.id)
     alert.resolve_kind(draft, AlertKind.UDP_BLOCKED, node.id)
-    subnets.settle(draft)
+    subnets.allocate_subnets(draft)
     return Done()
 
 
@@ -262,7 +262,7 @@ def report_facts(draft: Draft, command: ReportFacts) -> AnyOutcome:
     if command.boot_id != node.boot_id:
         return conflict(f"node {node.id!r} was started again meanwhile")
     draft.put_node(replace(node, facts=command.facts))
-    subnets.settle(draft)
+    subnets.allocate_subnets(draft)
     return Done()
 
 
@@ -330,10 +330,10 @@ def _change_status(draft: Draft, node: Node, status: NodeStatus, message: str) -
     changed = replace(node, status=status, status_message=message, status_since_s=draft.time_s)
     draft.put_node(changed)
     if status is NodeStatus.READY and node.status in _GONE:
-        draft.emit(EventType.NODE_JOINED, [f"node/{node.id}"], **_about(changed))
+        draft.emit(EventType.NODE_JOINED, [f"node/{node.id}"], **_event_fields(changed))
     _emit_health(draft, node, changed, message)
     if status in (NodeStatus.LOST, NodeStatus.LEFT):
-        draft.emit(EventType.NODE_LEFT, [f"node/{node.id}"], **_about(changed), message=message)
+        draft.emit(EventType.NODE_LEFT, [f"node/{node.id}"], **_event_fields(changed), message=message)
 
 
 def _emit_health(draft: Draft, before: Node, node: Node, message: str) -> None:
@@ -342,12 +342,12 @@ def _emit_health(draft: Draft, before: Node, node: Node, message: str) -> None:
         draft.emit(
             EventType.NODE_HEALTH_CHANGED,
             [f"node/{node.id}"],
-            **_about(node),
+            **_event_fields(node),
             previous_status=previous,
             new_status=new,
             message=message,
         )
 
 
-def _about(node: Node) -> dict[str, str]:
+def _event_fields(node: Node) -> dict[str, str]:
     return {"id": node.id, "node_id": node.id, "address": node.facts.address, "status": node.status.value}

@@ -12,11 +12,11 @@ from consensus.outcomes import AnyOutcome, Done, Refusal, not_found
 
 
 def create(draft: Draft, command: CreateNodePool) -> AnyOutcome:
-    return _without_provider(draft, command.row) or rows.create(draft, command)
+    return _check_provider_exists(draft, command.row) or rows.create(draft, command)
 
 
 def update(draft: Draft, command: UpdateNodePool) -> AnyOutcome:
-    outcome = _without_provider(draft, command.row) or rows.update(draft, command)
+    outcome = _check_provider_exists(draft, command.row) or rows.update(draft, command)
     if not isinstance(outcome, Refusal):
         _delete_machines(draft, command.row.name, only_failed=True)
     return outcome
@@ -43,7 +43,7 @@ def report(draft: Draft, command: ReportNodePool) -> AnyOutcome:
     return Done()
 
 
-def _without_provider(draft: Draft, pool: NodePool) -> Refusal | None:
+def _check_provider_exists(draft: Draft, pool: NodePool) -> Refusal | None:
     return None if pool.provider in draft.state.cloud_providers else not_found("cloud provider", pool.provider)
 
 

@@ -2,8 +2,8 @@
 
 These are idempotency keys, preconditions (If-Match), permissions, quotas and audit notes.
 
-Idempotency keys are kept for `ONCE_TTL_S`, up to `draft.MAX_ONCE` of them. A refused command has changed nothing, so
-its key can be used again.
+Idempotency keys are kept for `ONCE_TTL_S`, up to `draft.MAX_IDEMPOTENCY_KEYS` of them. A refused command has changed
+nothing, so its key can be used again.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from consensus.apply import (
     unserved_domains,
 )
 from consensus.apply.draft import Draft
-from consensus.apply.tenant import overdraft, trespass
+from consensus.apply.tenant import check_isolation, check_quotas
 from consensus.apply.wording import reworded
 from consensus.commands import AddReplica, AnyCommand, Batch, DeployPipelineRun, PushImage, ScaleApp
 from consensus.encoding.digest import digest_row
@@ -32,7 +32,7 @@ from consensus.model.audit import AuditNote
 from consensus.model.namespace import Reach
 from consensus.model.origin import Guard, OnceRecord, Origin, find_unexpired, scope_key
 from consensus.outcomes import AnyOutcome, Refusal, RefusalCode, conflict, not_found
-from consensus.queries.namespaces import check_reach
+from consensus.queries.namespaces import check_scope
 from consensus.steps import Steps
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
@@ -47,36 +47,36 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     """
     origin = draft.origin = entry.origin
     if origin is None:
-        outcome = _worded(draft, apply_command(draft, entry.command))
-        yield from draft.count_use()
+        outcome = _reword_refusal(draft, apply_command(draft, entry.command))
+        yield from draft.update_usage()
         # The leader only maintains what users asked for, so only its scaling and its new volume replicas can exceed a
         # quota. So can the images and deploys of users' builds and pipelines.
         if type(entry.command) in (ScaleApp, AddReplica, PushImage, DeployPipelineRun):
-            outcome = overdraft(draft) or outcome
+            outcome = check_quotas(draft) or outcome
         if isinstance(outcome, Refusal):
             return draft.start_over(), outcome
-        _track(draft)
+        _update_derived_rows(draft)
         return draft, outcome
-    remembered = _remembered(draft, origin)
+    remembered = _find_stored_outcome(draft, origin)
     if remembered is not None:
         return draft, remembered
-    if not holds(draft.state, origin.premises):
+    if not premises_hold(draft.state, origin.premises):
         # No audit note: the request is evaluated again, and that attempt leaves one.
         return draft, OVERTAKEN
-    broken = _revoked(draft.state, origin) or check_guard(draft.state, origin.guard)
+    broken = _check_not_revoked(draft.state, origin) or check_guard(draft.state, origin.guard)
     if broken is None and isinstance(entry.command, Batch):
         apply_part = _each_within(origin.reach) if origin.reach else apply_command
         outcome = yield from batch.apply_in_steps(draft, entry.command, apply_part)
     else:
         outcome = broken or _apply_within(draft, entry.command, origin.reach)
-    yield from draft.count_use()
-    outcome = _worded(
-        draft, outcome if isinstance(outcome, Refusal) else overdraft(draft) or trespass(draft) or outcome
+    yield from draft.update_usage()
+    outcome = _reword_refusal(
+        draft, outcome if isinstance(outcome, Refusal) else check_quotas(draft) or check_isolation(draft) or outcome
     )
     if isinstance(outcome, Refusal):
         draft = draft.start_over()
     else:
-        _track(draft)
+        _update_derived_rows(draft)
     if origin.once is not None and not isinstance(outcome, Refusal):
         once = origin.once
         draft.put_once(
@@ -88,11 +88,11 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
                 context=once.context,
             )
         )
-    draft.add_audit_note(_note(draft, origin, outcome))
+    draft.add_audit_note(_make_audit_note(draft, origin, outcome))
     return draft, outcome
 
 
-def _track(draft: Draft) -> None:
+def _update_derived_rows(draft: Draft) -> None:
     """Update the derived rows that depend on everything that the entry has written."""
     ownership.track(draft)
     restore.track(draft)
@@ -113,10 +113,10 @@ def _apply_within(draft: Draft, command: AnyCommand, reach: Sequence[Reach | Non
     if isinstance(command, Batch):
         return batch.apply(draft, command, _each_within(reach))
     draft.reach = None if reach[0] is None else frozenset(reach[0].namespaces)
-    named = naming.resolved(draft, command)
+    named = naming.resolve_names(draft, command)
     if isinstance(named, Refusal):
         return named
-    return check_reach(draft.state, named, reach[0]) or apply_resolved(draft, named)
+    return check_scope(draft.state, named, reach[0]) or apply_resolved(draft, named)
 
 
 def _each_within(reach: Sequence[Reach | None]) -> batch.Apply:
@@ -125,11 +125,11 @@ def _each_within(reach: Sequence[Reach | None]) -> batch.Apply:
     return lambda draft, part: _apply_within(draft, part, (next(reaches),))
 
 
-def _worded(draft: Draft, outcome: AnyOutcome) -> AnyOutcome:
+def _reword_refusal(draft: Draft, outcome: AnyOutcome) -> AnyOutcome:
     return reworded(outcome, draft.state.feature_level) if isinstance(outcome, Refusal) else outcome
 
 
-def _remembered(draft: Draft, origin: Origin) -> AnyOutcome | None:
+def _find_stored_outcome(draft: Draft, origin: Origin) -> AnyOutcome | None:
     if origin.once is None:
         return None
     key = scope_key(origin.user_id, origin.once.key)
@@ -143,7 +143,7 @@ def _remembered(draft: Draft, origin: Origin) -> AnyOutcome | None:
     return record.outcome
 
 
-def _revoked(state: State, origin: Origin) -> Refusal | None:
+def _check_not_revoked(state: State, origin: Origin) -> Refusal | None:
     """Return a refusal if the request's credentials were revoked after it was authorised, maybe long ago."""
     if state.has_revoked(origin.user_id, key_id=origin.key_id, credentials_version=origin.credentials_version):
         return Refusal(code=RefusalCode.DENIED, message="the credentials of this request were revoked meanwhile")
@@ -170,11 +170,11 @@ def make_premise(state: State, table: str, key: str) -> Guard:
     return Guard(table, key, "" if row is None else digest_row(row))
 
 
-def holds(state: State, premises: Iterable[Guard]) -> bool:
+def premises_hold(state: State, premises: Iterable[Guard]) -> bool:
     return all(make_premise(state, each.table, each.key) == each for each in premises)
 
 
-def _note(draft: Draft, origin: Origin, outcome: AnyOutcome) -> AuditNote:
+def _make_audit_note(draft: Draft, origin: Origin, outcome: AnyOutcome) -> AuditNote:
     refusal = outcome if isinstance(outcome, Refusal) else None
     key = draft.before.api_keys.get(origin.key_id)
     return AuditNote(

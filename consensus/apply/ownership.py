@@ -18,7 +18,7 @@ from consensus.model.ownership import OWNED_TABLES, DelegateKind, NodePower, Own
 from consensus.model.pipeline import Pipeline
 from consensus.queries import owners
 from consensus.queries.delegates import Delegate, describe_image_updates, find_delegate, list_delegates, list_deployed
-from consensus.queries.dumps import list_powers
+from consensus.queries.dumps import list_node_privileges
 from consensus.store.state import State
 
 _KIND_OF_TABLE = {table: kind for kind, table in OWNED_TABLES.items()}
@@ -36,7 +36,7 @@ def track(draft: Draft) -> None:
             draft.delete(Ownership, make_ownership_id(kind, key))
     if draft.origin is not None:
         for delegate in list(_list_written(draft)):
-            _note_write(draft, draft.origin, delegate)
+            _record_write(draft, draft.origin, delegate)
         if draft.state.feature_level >= INPUT_AUTHORS:
             track_choices(draft, draft.origin.user_id)
 
@@ -65,7 +65,7 @@ def _list_written(draft: Draft) -> Iterator[Delegate]:
             yield found
 
 
-def _note_write(draft: Draft, origin: Origin, delegate: Delegate) -> None:
+def _record_write(draft: Draft, origin: Origin, delegate: Delegate) -> None:
     state, before = draft.state, find_delegate(draft.before, delegate.kind, delegate.key)
     known, writer = state.ownerships.get(delegate.id), Person(user_id=origin.user_id)
     if delegate.kind == "pipeline":
@@ -98,11 +98,11 @@ def settle_power(draft: Draft, pipeline: Pipeline) -> None:
     """After a successful run, keep a provisional grant of node privileges only if the deployed specs need it."""
     row = draft.state.ownerships.get(make_ownership_id("pipeline", pipeline.name))
     if row is not None and row.node_power is not None and row.node_power.provisional:
-        is_used = any(list_powers(draft.state, spec) for spec in list_deployed(draft.state, pipeline))
+        is_used = any(list_node_privileges(draft.state, spec) for spec in list_deployed(draft.state, pipeline))
         draft.put(replace(row, node_power=NodePower(by=row.node_power.by) if is_used else None))
 
 
-def plan_leaving(state: State, user_id: str, *, heir: str, deleter: str) -> Iterator[tuple[Delegate, Ownership]]:
+def plan_user_deletion(state: State, user_id: str, *, heir: str, deleter: str) -> Iterator[tuple[Delegate, Ownership]]:
     """Yield each object that acts for a user, with the ownership that it gets when that user is deleted.
 
     `heir` inherits all of them. Without an heir, `deleter` inherits those that stay within the cluster and have no
@@ -112,7 +112,7 @@ def plan_leaving(state: State, user_id: str, *, heir: str, deleter: str) -> Iter
         row = owners.find_ownership(state, delegate)
         if row is None:
             continue
-        owner, power, needs_power = row.owner, row.node_power, owners.is_powerful(delegate, row)
+        owner, power, needs_power = row.owner, row.node_power, owners.is_privileged(delegate, row)
         if owner is not None and owner.user_id == user_id:
             successor = heir or ("" if delegate.is_exposed or needs_power or deleter == user_id else deleter)
             owner = Person(user_id=successor) if successor else None
@@ -131,7 +131,7 @@ def release(draft: Draft, user_id: str, heir: str) -> None:
     if draft.state.feature_level < OWNERS:
         return
     deleter = "" if draft.origin is None else draft.origin.user_id
-    for _, row in list(plan_leaving(draft.state, user_id, heir=heir, deleter=deleter)):
+    for _, row in list(plan_user_deletion(draft.state, user_id, heir=heir, deleter=deleter)):
         draft.put(row)
     # The remaining rows belong to apps and jobs that no longer act automatically.
     for _, row in sorted(draft.state.ownerships.items()):

@@ -27,7 +27,7 @@ from consensus.log.features import OWNERS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.event import EventType
 from consensus.model.namespace import short
-from consensus.model.ownership import Person, find_least
+from consensus.model.ownership import Person, lowest_permission_level
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, PipelineRunStatus
 from consensus.model.preview import PreviewLink
@@ -40,11 +40,11 @@ from consensus.store import lookups
 from consensus.store.names import find_key
 from consensus.store.state import State
 
-DELIVERIES = 50
+MAX_DELIVERY_IDS = 50
 """Number of webhook delivery ids that are kept to detect duplicates."""
 
 
-_MOST_READ_PATHS = 200
+_MAX_READ_PATHS = 200
 
 
 def create(draft: Draft, command: CreatePipeline) -> AnyOutcome:
@@ -52,7 +52,7 @@ def create(draft: Draft, command: CreatePipeline) -> AnyOutcome:
     row = replace(command.row, created_at_s=now_s, updated_at_s=now_s, scheduled_until_s=now_s)
     if row.spec.stack_config is not None and short(row.name) != row.namespace:
         return invalid(f"namespace: expected {short(row.name)!r}: a stack lives in the namespace of its name")
-    return _unknown_secret(draft, row) or rows.create(draft, CreatePipeline(row))
+    return _check_secrets_exist(draft, row) or rows.create(draft, CreatePipeline(row))
 
 
 def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
@@ -75,7 +75,7 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     if row.spec.trigger_config != known.spec.trigger_config:
         # Do not start runs for times at which the new schedule would have been due before this change.
         row = replace(row, scheduled_until_s=draft.time_s)
-    refusal = _unknown_secret(draft, row)
+    refusal = _check_secrets_exist(draft, row)
     if refusal is not None:
         return refusal
     # Clear the poll error: the new settings may have fixed or disabled polling.
@@ -92,7 +92,7 @@ def _keep_owner(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
     `edited` carries the editor's permissions.
     """
     state, editor = draft.state, edited.owner
-    rights = find_least(known.author_rights, edited.author_rights)
+    rights = lowest_permission_level(known.author_rights, edited.author_rights)
     delegate = find_delegate(state, "pipeline", known.name)
     before = None if delegate is None else owners.find_ownership(state, delegate)
     if before is None:
@@ -170,7 +170,7 @@ def watch_files(draft: Draft, command: WatchStackFiles) -> AnyOutcome:
     if known is None:
         return not_found("pipeline", command.name)
     paths = sorted({*command.paths, *(() if command.is_whole else known.read_paths)})
-    draft.put(replace(known, read_paths=tuple(paths) if len(paths) <= _MOST_READ_PATHS else (".",)))
+    draft.put(replace(known, read_paths=tuple(paths) if len(paths) <= _MAX_READ_PATHS else (".",)))
     return Done()
 
 
@@ -206,7 +206,7 @@ def _refuse_preview(link: PreviewLink) -> Refusal:
     )
 
 
-def _unknown_secret(draft: Draft, row: Pipeline) -> Refusal | None:
+def _check_secrets_exist(draft: Draft, row: Pipeline) -> Refusal | None:
     for field, secret in row.spec.secrets.items():
         if find_key(map_namespaces(draft.state, "secrets"), row.namespace, secret) is None:
             return invalid(f"{field}: there is no secret {secret!r} in namespace {row.namespace!r}")
@@ -261,7 +261,7 @@ def pin_host_key(draft: Draft, command: PinHostKey) -> AnyOutcome:
     return Done()
 
 
-def hooked(state: State, hook: str) -> Pipeline | None:
+def find_by_webhook(state: State, hook: str) -> Pipeline | None:
     """Return the pipeline that has this webhook, or None."""
     return next((state.pipelines[key] for key in state.find(lookups.PIPELINES_BY_HOOK, hook)), None)
 
@@ -274,12 +274,14 @@ def push(draft: Draft, command: PushToPipeline) -> AnyOutcome:
         return Done()
     commit = _choose_commit(draft.state, pipeline, command)
     for run in runs_of(draft.state, pipeline.name):
-        if run.status is PipelineRunStatus.PENDING and _replaces(command.commit, run):
+        if run.status is PipelineRunStatus.PENDING and _supersedes(command.commit, run):
             end_as(draft, run, PipelineRunStatus.CANCELED, f"a newer commit was pushed: {command.commit.hash}")
     outcome = begin(draft, pipeline, "push", commit)
     if isinstance(outcome, RunStarted):
         pipeline = draft.state.pipelines[pipeline.name]
-        deliveries = [*pipeline.deliveries, command.delivery][-DELIVERIES:] if command.delivery else pipeline.deliveries
+        deliveries = (
+            [*pipeline.deliveries, command.delivery][-MAX_DELIVERY_IDS:] if command.delivery else pipeline.deliveries
+        )
         newest = pipeline.newest if commit is None else commit.tag or commit.hash
         draft.put(replace(pipeline, deliveries=deliveries, newest=newest))
     return outcome
@@ -301,7 +303,7 @@ def _choose_commit(state: State, pipeline: Pipeline, command: PushToPipeline) ->
     return pushed if pipeline.newest in ("", command.before, pushed.hash) and not is_head_awaited else None
 
 
-def _replaces(pushed: Commit, run: PipelineRun) -> bool:
+def _supersedes(pushed: Commit, run: PipelineRun) -> bool:
     """Return whether a push supersedes `run`. Runs for tags and runs that users started are never superseded."""
     return run.reason == "push" and not pushed.tag and (run.commit is None or not run.commit.tag)
 
@@ -313,7 +315,7 @@ def trigger(draft: Draft, command: TriggerPipeline) -> AnyOutcome:
     if pipeline.preview_of is not None:
         # The branch of a fork is not in the repository.
         return begin(draft, pipeline, "manual", Commit(hash=pipeline.newest))
-    if command.tag and pipeline.spec.stack_config is not None and not pipeline.spec.triggers.takes_tag(command.tag):
+    if command.tag and pipeline.spec.stack_config is not None and not pipeline.spec.triggers.matches_tag(command.tag):
         # The run has the owner's permissions, and a tag may point to a commit that the owner never accepted.
         return invalid(f"tag: expected one that stack {pipeline.namespace!r} follows, got {command.tag!r}")
     return begin(draft, pipeline, "manual", Commit(tag=command.tag) if command.tag else None)

@@ -30,7 +30,7 @@ from consensus.model.cluster import REHEARSAL
 from consensus.model.deployment import Change
 from consensus.model.event import EventType
 from consensus.model.host_access import host_access, is_delegated
-from consensus.model.namespace import in_command
+from consensus.model.namespace import format_for_command
 from consensus.model.node import Node, NodeStatus
 from consensus.model.pipeline import Pipeline, PipelineDeployment
 from consensus.model.pipeline_run import (
@@ -51,8 +51,8 @@ from consensus.model.secret import SecretAccess
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, RunStarted, conflict, not_found
 from consensus.queries import owners
-from consensus.queries.delegates import has_power
-from consensus.queries.dumps import list_powers
+from consensus.queries.delegates import has_node_privileges
+from consensus.queries.dumps import list_node_privileges
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stack_deploys import list_deploys
@@ -63,10 +63,10 @@ from consensus.store import lookups
 from consensus.store.names import find_key, find_or_make_key
 from consensus.store.state import State
 
-MOST_WAITING = 20
-BY_USERS = ("manual", "rerun", "rollback")
+MAX_WAITING_RUNS = 20
+USER_RUN_REASONS = ("manual", "rerun", "rollback")
 """The `reason` values of runs that a user started."""
-_ENDS = {
+_END_EVENTS = {
     PipelineRunStatus.SUCCESS: EventType.PIPELINE_RUN_SUCCEEDED,
     PipelineRunStatus.FAILED: EventType.PIPELINE_RUN_FAILED,
     PipelineRunStatus.CANCELED: EventType.PIPELINE_RUN_CANCELED,
@@ -89,11 +89,11 @@ def obstacle(state: State, namespace: str) -> str:
     if not any(node.status is NodeStatus.READY for node in docker):
         return "no node with a Docker engine is ready"
     if not any(node.schedulable for node in docker):
-        return f"no node with a Docker engine takes new containers: {'; '.join(sorted(map(_why_not, docker)))}"
+        return f"no node with a Docker engine takes new containers: {'; '.join(sorted(map(_explain_unschedulable, docker)))}"
     return ""
 
 
-def _why_not(node: Node) -> str:
+def _explain_unschedulable(node: Node) -> str:
     """Return why the node accepts no new containers."""
     obstacle = node.obstacle
     if node.status is not NodeStatus.READY:
@@ -120,13 +120,13 @@ def begin(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | None =
         return conflict(f"pipelines are suspended: {REHEARSAL}")
     if draft.state.is_suspended(pipeline.namespace):
         return conflict(f"the tenant of namespace {pipeline.namespace!r} is suspended")
-    missing = obstacle(draft.state, pipeline.namespace) if reason in BY_USERS else ""
+    missing = obstacle(draft.state, pipeline.namespace) if reason in USER_RUN_REASONS else ""
     if missing:
         return conflict(missing)
     runs = runs_of(draft.state, pipeline.name)
     ended = [run for run in runs if run.status.ended]
-    if len(runs) - len(ended) > MOST_WAITING:
-        return conflict(f"{MOST_WAITING} runs of pipeline {pipeline.name!r} wait already")
+    if len(runs) - len(ended) > MAX_WAITING_RUNS:
+        return conflict(f"{MAX_WAITING_RUNS} runs of pipeline {pipeline.name!r} wait already")
     if pipeline.spec.stack_config is not None and draft.state.feature_level >= STACK_STATES:
         # Prune failed builds first, so that they do not displace the logs and commits of successful deploys.
         rows = list_deploys(draft.state, pipeline.namespace)
@@ -191,7 +191,7 @@ def end_as(draft: Draft, run: PipelineRun, status: PipelineRunStatus, message: s
     if _is_history_entry(draft.state, ended):
         ended = replace(ended, position=choose_position(draft.state, run.namespace))
     _put(draft, ended)
-    _emit(draft, _ENDS[status], ended)
+    _emit(draft, _END_EVENTS[status], ended)
     # No alert for a broken pull request: its author sees the commit status.
     if status is PipelineRunStatus.FAILED and draft.state.pipelines[run.pipeline].preview_of is None:
         _raise_alert(draft, ended)
@@ -286,7 +286,7 @@ def assign(draft: Draft, command: AssignPipelineRun) -> AnyOutcome:
     return Done()
 
 
-def _current(draft: Draft, run_id: str, attempt: int) -> PipelineRun | Refusal:
+def _require_current_run(draft: Draft, run_id: str, attempt: int) -> PipelineRun | Refusal:
     run = draft.state.pipeline_runs.get(run_id)
     if run is None:
         return not_found("run", run_id)
@@ -298,25 +298,29 @@ def _current(draft: Draft, run_id: str, attempt: int) -> PipelineRun | Refusal:
 
 
 def advance(draft: Draft, command: AdvancePipelineRun) -> AnyOutcome:
-    run = _current(draft, command.run_id, command.attempt)
+    run = _require_current_run(draft, command.run_id, command.attempt)
     if isinstance(run, Refusal):
         return run
-    if refusal := _beyond_owner(draft, run, command.step):
+    if refusal := _check_owner_permissions(draft, run, command.step):
         return refusal
     if command.commit is not None and run.commit is None:
         pipeline = draft.state.pipelines[run.pipeline]
         draft.put(replace(pipeline, newest=command.commit.tag or command.commit.hash))
-    run = _at(draft, run, command.step)
+    run = _advance_to_step(draft, run, command.step)
     _put(draft, replace(run, commit=command.commit or run.commit, tests=command.tests or run.tests))
     return Done()
 
 
-def _beyond_owner(draft: Draft, run: PipelineRun, step: str) -> Refusal | None:
+def _check_owner_permissions(draft: Draft, run: PipelineRun, step: str) -> Refusal | None:
     """Return a refusal if the pipeline's owner lacks the permissions for `step`."""
     state, pipeline = draft.state, draft.state.pipelines[run.pipeline]
     if stop := owners.explain_stop(state, "pipeline", run.pipeline, draft.time_s):
         return conflict(stop)
-    if step == IMAGE and state.feature_level >= OWNERS and not owners.may_use_power(state, pipeline, draft.time_s):
+    if (
+        step == IMAGE
+        and state.feature_level >= OWNERS
+        and not owners.may_use_node_privileges(state, pipeline, draft.time_s)
+    ):
         image = pipeline.name_image(run.commit or Commit())
         if reason := owners.explain_guarded_image(state, pipeline.namespace, image):
             return conflict(f"{reason}: {_advise_grant(pipeline)}")
@@ -324,48 +328,50 @@ def _beyond_owner(draft: Draft, run: PipelineRun, step: str) -> Refusal | None:
 
 
 def _advise_grant(pipeline: Pipeline) -> str:
-    name = in_command(pipeline.name, pipeline.namespace)
+    name = format_for_command(pipeline.name, pipeline.namespace)
     return f"an admin can give the pipeline that power with `hivemind owner set pipeline {name} --node-power`"
 
 
-def _at(draft: Draft, run: PipelineRun, step: str) -> PipelineRun:
+def _advance_to_step(draft: Draft, run: PipelineRun, step: str) -> PipelineRun:
     """Return `run` advanced to `step`."""
     return run if run.step == step else replace(run, steps=[*run.steps, ReachedStep(step, draft.time_s)])
 
 
 def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
-    run = _current(draft, command.run_id, command.attempt)
+    run = _require_current_run(draft, command.run_id, command.attempt)
     if isinstance(run, Refusal):
         return run
     if run.deployed is not None:
         # The node has proposed the command again, because the response was lost.
         return Done()
-    if refusal := _beyond_owner(draft, run, DEPLOY):
+    if refusal := _check_owner_permissions(draft, run, DEPLOY):
         return refusal
     pipeline = draft.state.pipelines[run.pipeline]
     config = pipeline.spec.deployment_config or PipelineDeployment()
     key = find_or_make_key(map_namespaces(draft.state, "apps"), pipeline.namespace, pipeline.app)
     if key in draft.state.apps:
         spec = draft.state.apps[key].spec
-        outcome = _beyond_author(draft, pipeline, spec) or _update(draft, key, config, command.image)
+        outcome = _check_node_privileges(draft, pipeline, spec) or _update(draft, key, config, command.image)
     else:
-        outcome = _first(draft, pipeline, config, command.image)
+        outcome = _deploy_new_app(draft, pipeline, config, command.image)
     if isinstance(outcome, Refusal):
         return outcome
     if pipeline.author_rights == "namespaces" and key in draft.state.apps:
         draft.put_app(replace(draft.state.apps[key], confined=True))
     deployment_id = outcome.deployment_id if isinstance(outcome, Recorded) else ""
     deployed = Deployed(image=command.image.name, digest=command.image.digest, deployment_id=deployment_id)
-    draft.put(replace(_at(draft, run, DEPLOY), deployed=deployed))
+    draft.put(replace(_advance_to_step(draft, run, DEPLOY), deployed=deployed))
     return Done()
 
 
-def _beyond_author(draft: Draft, pipeline: Pipeline, spec: AppSpec) -> Refusal | None:
+def _check_node_privileges(draft: Draft, pipeline: Pipeline, spec: AppSpec) -> Refusal | None:
     """Return a refusal if the app has privileged access to its node, and the pipeline may not use that."""
     if draft.state.feature_level >= OWNERS:
-        if not has_power(draft.state, spec) or owners.may_use_power(draft.state, pipeline, draft.time_s):
+        if not has_node_privileges(draft.state, spec) or owners.may_use_node_privileges(
+            draft.state, pipeline, draft.time_s
+        ):
             return None
-        access = ", ".join(sorted(list_powers(draft.state, spec)))
+        access = ", ".join(sorted(list_node_privileges(draft.state, spec)))
         return conflict(f"app {spec.name!r} has access to its node ({access}): {_advise_grant(pipeline)}")
     powers = () if pipeline.author_rights == "nodes" or is_delegated(spec) else host_access(spec)
     if not powers:
@@ -387,7 +393,7 @@ def _update(draft: Draft, key: str, config: PipelineDeployment, image: BuiltImag
     return deployment.create(draft, CreateDeployment(app=key, change=change, strategy=config.strategy, execute=True))
 
 
-def _first(draft: Draft, pipeline: Pipeline, config: PipelineDeployment, image: BuiltImage) -> AnyOutcome:
+def _deploy_new_app(draft: Draft, pipeline: Pipeline, config: PipelineDeployment, image: BuiltImage) -> AnyOutcome:
     spec = AppSpec(
         name=pipeline.app,
         namespace=pipeline.namespace,
@@ -398,12 +404,12 @@ def _first(draft: Draft, pipeline: Pipeline, config: PipelineDeployment, image: 
         labels={"environment": config.environment} if config.environment else {},
         update_strategy=config.strategy,
     )
-    named = naming.resolved(draft, DeployApp(spec))
+    named = naming.resolve_names(draft, DeployApp(spec))
     return named if isinstance(named, Refusal) else app.deploy(draft, cast("DeployApp", named))
 
 
 def end(draft: Draft, command: EndPipelineRun) -> AnyOutcome:
-    run = _current(draft, command.run_id, command.attempt)
+    run = _require_current_run(draft, command.run_id, command.attempt)
     if isinstance(run, Refusal):
         return run
     return end_as(draft, run, PipelineRunStatus.FAILED if command.reason else PipelineRunStatus.SUCCESS, command.reason)

@@ -32,7 +32,7 @@ from consensus.apply.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit
-from consensus.model.preview import PREVIEW_LABEL, REMEMBERED_S, Preview, PullRequest, name_preview
+from consensus.model.preview import ENDED_PREVIEW_TTL_S, PREVIEW_LABEL, Preview, PullRequest, name_preview
 from consensus.model.tenant import Tenant
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries import previews
@@ -43,7 +43,7 @@ from consensus.store.names import make_key
 from consensus.store.tables import list_keys
 
 _RETRY_S = 60.0
-_MOST_REPLACED = 20
+_MAX_REPLACED_COMMITS = 20
 _DELETIONS: Mapping[str, Callable[[Draft, str], AnyOutcome]] = {
     "pipelines": pipeline.remove,
     "apps": lambda draft, key: app.delete(draft, commands.DeleteApp(key)),
@@ -66,11 +66,11 @@ def record(draft: Draft, command: commands.RecordPullRequest) -> AnyOutcome:
     name = name_preview(command.stack, request.number)
     known = state.previews.get(name)
     if known is None:
-        is_forgotten = request.changed_at_s < draft.time_s - REMEMBERED_S
+        is_forgotten = request.changed_at_s < draft.time_s - ENDED_PREVIEW_TTL_S
         if is_forgotten or previews.explain_exclusion(state, command.stack, request):
             return Done()
         waiting = sum(row.status == "waiting" for row in previews.list_previews(state, command.stack))
-        if request.state == "open" and waiting >= previews.MOST_WAITING:
+        if request.state == "open" and waiting >= previews.MAX_WAITING:
             return conflict(f"{waiting} previews of stack {command.stack!r} wait already")
         row = Preview(id=name, stack=command.stack, request=request, status="ended", since_s=draft.time_s)
     elif known.stack != command.stack:
@@ -107,7 +107,7 @@ def _list_replaced(known: Preview, request: PullRequest) -> list[str]:
         return []
     if request.commit == known.request.commit:
         return known.replaced
-    return [*known.replaced, known.request.commit][-_MOST_REPLACED:]
+    return [*known.replaced, known.request.commit][-_MAX_REPLACED_COMMITS:]
 
 
 def end(draft: Draft, command: commands.EndPreview) -> AnyOutcome:

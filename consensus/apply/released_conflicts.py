@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from consensus.log.features import OPERATIONS
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.deployment import DeploymentStatus
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.volume import Volume
 from consensus.queries import restores
-from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
 from consensus.queries.migrations import list_running_migrations
 from consensus.queries.reboots import find_running_reboot
 from consensus.store.state import State
@@ -25,13 +25,13 @@ def explain_upgrading(state: State, app: str) -> str:
     database = state.databases.get(app) if state.feature_level < OPERATIONS else None
     if database is None or database.upgrade is None or not database.upgrade.is_active:
         return ""
-    command = f"hivemind database upgrade {in_command(app, database.namespace)} --cancel"
+    command = f"hivemind database upgrade {format_for_command(app, database.namespace)} --cancel"
     return f"database {short(app)} is being upgraded to {database.upgrade.to.image}: wait for that, or run `{command}`"
 
 
 def explain_loading(state: State, volume: Volume) -> str:
     copy = find_live_copy(state, volume.name, volume.node_id) if state.feature_level < OPERATIONS else None
-    if copy is None or copy.load is None or is_away(state, copy.node_id):
+    if copy is None or copy.load is None or is_lost_or_removed(state, copy.node_id):
         return ""
     return f"dump {copy.load.backup} is being restored to volume {short(volume.name)!r}"
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.apply.draft import MAX_ONCE, Draft
+from consensus.apply.draft import MAX_IDEMPOTENCY_KEYS, Draft
 from consensus.commands import ClaimRequest, StoreResponses
 from consensus.model.origin import ONCE_TTL_S, StoredResponse, find_unexpired
 from consensus.outcomes import AnyOutcome, Done, conflict
@@ -37,13 +37,13 @@ def store(draft: Draft, command: StoreResponses) -> AnyOutcome:
 
 def _evict(draft: Draft, added: tuple[StoredResponse, ...]) -> None:
     rows = draft.state.responses
-    is_full = len(rows) > MAX_ONCE
+    is_full = len(rows) > MAX_IDEMPOTENCY_KEYS
     if not is_full and all(len(row.sealed) <= SMALL_BYTES for row in added):
         return
     large_bytes = 0
     for number, row in enumerate(sorted(rows.values(), key=lambda row: (-row.time_s, row.key))):
         is_large = len(row.sealed) > SMALL_BYTES
         large_bytes += len(row.sealed) if is_large else 0
-        is_surplus = (is_full and number >= MAX_ONCE // 2) or (is_large and large_bytes > MAX_LARGE_BYTES)
+        is_surplus = (is_full and number >= MAX_IDEMPOTENCY_KEYS // 2) or (is_large and large_bytes > MAX_LARGE_BYTES)
         if is_surplus or row.time_s <= draft.time_s - ONCE_TTL_S:
             draft.delete(StoredResponse, row.key)

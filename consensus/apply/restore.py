@@ -58,7 +58,7 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
     if row.contents is None:
         existing = (each for each in row.volumes if restores.find_volume(state, row.stack, each.name))
         row = replace(row, volumes=tuple(existing))
-    if row.kind != "cluster" and (obstacle := explain_obstacle(state, row)):
+    if row.kind != "cluster" and (obstacle := explain_blocker(state, row)):
         return conflict(obstacle)
     databases = frozenset(list_keys(state, "databases", row.stack))
     scope = Scope(volumes=make_restore_scope(state, row).volumes, apps=databases)
@@ -79,14 +79,14 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
     if state.feature_level >= STACK_STATES:
         row = replace(row, position=choose_position(state, row.stack))
     draft.put(row)
-    _wake(draft, row.stack)
+    _mark_workloads_touched(draft, row.stack)
     for old in restores.list_restores(draft.state, row.stack)[:-KEPT_RESTORES]:
         if old.previous is None:
             draft.delete(Restore, old.id)
     return Done()
 
 
-def explain_obstacle(state: State, row: Restore) -> str:
+def explain_blocker(state: State, row: Restore) -> str:
     """Return why the stack's data cannot be replaced now, or "" if it can."""
     if state.is_suspended(row.stack):
         return f"the tenant of stack {row.stack!r} is suspended"
@@ -117,7 +117,7 @@ def update(draft: Draft, row: Restore, **changes: Any) -> Restore:
         changed = replace(changed, step_at_s=draft.time_s)
     draft.put(changed)
     if (changed.status, changed.closes_domains) != (row.status, row.closes_domains):
-        _wake(draft, row.stack)
+        _mark_workloads_touched(draft, row.stack)
     if row.lacks_data and changed.status.is_final:
         _update_alert(draft, changed)
     return changed
@@ -138,7 +138,7 @@ def _update_alert(draft: Draft, row: Restore) -> None:
         copy_record.resolve_restore_alert(draft, volume.name)
 
 
-def _wake(draft: Draft, stack: str) -> None:
+def _mark_workloads_touched(draft: Draft, stack: str) -> None:
     draft.touched_apps.update(spec.name for spec in restores.list_workloads(draft.state, stack))
 
 

@@ -37,7 +37,7 @@ from consensus.model.stack_contents import StackContents
 from consensus.model.volume import ServerAccess
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries import restores
-from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
 from consensus.queries.stack_deploys import find_row
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -48,7 +48,7 @@ _COPIED_TABLES = ("apps", "jobs", "services", "volumes", "secrets", "config_file
 def begin(draft: Draft, command: BeginSwap) -> AnyOutcome:
     if isinstance(row := restore.find_open(draft, command.id, command.version), Refusal):
         return row
-    if row.kind != "cluster" and (obstacle := restore.explain_obstacle(draft.state, row)):
+    if row.kind != "cluster" and (obstacle := restore.explain_blocker(draft.state, row)):
         return conflict(obstacle)
     draft.put(replace(row, is_swapping=True))
     # End any rollouts: they, or their automatic rollback, would run other code on the restored data.
@@ -148,7 +148,7 @@ def _explain_unusable(state: State, row: Restore, new: VolumeRestore) -> str:
     volume = restores.find_volume(state, row.stack, new.name)
     if volume is None or volume.type != "local":
         return f"volume {new.name!r} was deleted"
-    if is_away(state, new.node_id):
+    if is_lost_or_removed(state, new.node_id):
         return f"node {new.node_id}, which has the restored data of volume {new.name!r}, is unreachable"
     if new.awaits_excluded:
         return f"the restored data of volume {new.name!r} still lacks the excluded files"

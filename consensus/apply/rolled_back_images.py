@@ -11,16 +11,16 @@ from consensus.apply.draft import Draft
 from consensus.log.features import ROLLED_BACK_IMAGES
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
-from consensus.model.image_pin import map_tags
+from consensus.model.image_pin import digests_by_image
 from consensus.model.image_update import RolledBackImages
 from consensus.queries.image_updates import list_rolled_back
 
-KEPT = 20
+MAX_KEPT_DIGESTS = 20
 
 
 def record_rollback(draft: Draft, abandoned: Iterable[AppSpec], restored: AppSpec) -> None:
     """Record the rollback of a deployment."""
-    _record(draft, [found.digest for spec in abandoned for found in map_tags(spec).values()], restored)
+    _record(draft, [found.digest for spec in abandoned for found in digests_by_image(spec).values()], restored)
 
 
 def record_update(draft: Draft, app: App, target: AppSpec) -> None:
@@ -28,19 +28,24 @@ def record_update(draft: Draft, app: App, target: AppSpec) -> None:
 
     That is how `app rollback` and a stack's rollback work.
     """
-    running, known = map_tags(app.spec), list_rolled_back(draft.state, app.name)
+    running, known = digests_by_image(app.spec), list_rolled_back(draft.state, app.name)
     abandoned = []
-    for tag, found in map_tags(target).items():
+    for tag, found in digests_by_image(target).items():
         if tag in running and found.digest not in (running[tag].digest, *known):
-            earlier = (map_tags(draft.state.specs[app.name, entry.revision]).get(tag) for entry in app.history)
+            earlier = (digests_by_image(draft.state.specs[app.name, entry.revision]).get(tag) for entry in app.history)
             if any(each is not None and each.digest == found.digest for each in earlier):
                 abandoned.append(running[tag].digest)
     _record(draft, abandoned, target)
 
 
 def _record(draft: Draft, abandoned: Iterable[str], target: AppSpec) -> None:
-    known, wanted = list_rolled_back(draft.state, target.name), {each.digest for each in map_tags(target).values()}
-    digests = tuple(each for each in dict.fromkeys((*known, *abandoned)) if each and each not in wanted)[-KEPT:]
+    known, wanted = (
+        list_rolled_back(draft.state, target.name),
+        {each.digest for each in digests_by_image(target).values()},
+    )
+    digests = tuple(each for each in dict.fromkeys((*known, *abandoned)) if each and each not in wanted)[
+        -MAX_KEPT_DIGESTS:
+    ]
     if digests == known or draft.state.feature_level < ROLLED_BACK_IMAGES:
         return
     if digests:

@@ -15,9 +15,9 @@ from consensus.apply import rolled_back_images, update_snapshot
 from consensus.apply.data_pins import pinned, without_live_pins
 from consensus.apply.draft import Draft
 from consensus.apply.hook import begin_hook, stop_hooks
-from consensus.apply.service import end_unused, serve_app
+from consensus.apply.service import create_app_services, delete_unused_services
 from consensus.apply.task import restore_completion, restore_failure, retire
-from consensus.apply.volume import provide_volumes
+from consensus.apply.volume import ensure_volumes
 from consensus.log.features import (
     ENDING_APPS,
     MEASURED_STATES,
@@ -30,7 +30,7 @@ from consensus.log.features import (
 )
 from consensus.model.app import App, Revision, Standby
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
-from consensus.model.deployment import Change, Deployment, DeploymentStatus, Share, steps_of
+from consensus.model.deployment import Change, Deployment, DeploymentStatus, Share, count_steps
 from consensus.model.event import EventType
 from consensus.model.image import image_fields
 from consensus.model.run import JobRunStatus
@@ -45,10 +45,10 @@ from consensus.queries.stack_state import has_succeeded
 from consensus.store.anonymous_volumes import list_inherited_mounts
 from consensus.store.state import State
 
-HISTORY = 20
+MAX_HISTORY_REVISIONS = 20
 """Maximum number of revisions in an app's history. Their specs are kept too."""
 
-_NOT_OF_REPLICAS = (
+_IN_PLACE_FIELDS = (
     "replicas",
     "resolve_image",
     "update_strategy",
@@ -67,7 +67,7 @@ _NOT_OF_REPLICAS = (
 )
 """The fields of a spec that can change without replacing replicas."""
 _WITH_LIVE_PINS = ("secrets", "configs", "init_containers", "sidecars")
-"""The fields in which `alike` specs can still differ in their secret and config versions."""
+"""The fields in which `are_replicas_compatible` specs can still differ in their secret and config versions."""
 
 
 def target_spec(app: App, deployment: Deployment) -> AppSpec:
@@ -94,9 +94,9 @@ def new_specs(app: App, deployment: Deployment) -> list[AppSpec]:
     return [target]
 
 
-def alike(state: State, one: AppSpec, other: AppSpec) -> bool:
+def are_replicas_compatible(state: State, one: AppSpec, other: AppSpec) -> bool:
     """Whether replicas of one spec are also valid replicas of the other."""
-    same = {name: getattr(one, name) for name in _NOT_OF_REPLICAS}
+    same = {name: getattr(one, name) for name in _IN_PLACE_FIELDS}
     if (state.feature_level >= PUBLISH_MODES and _differ_only_on_nodes(state, one.ports, other.ports)) or (
         state.feature_level >= STACK_SETTINGS and _differ_only_for_routes(state, one, other)
     ):
@@ -110,7 +110,9 @@ def keeps_replicas(state: State, before: AppSpec, after: AppSpec) -> bool:
     Moving a route to another port needs new replicas, so that the route keeps using the old port until they listen on
     the new one.
     """
-    return alike(state, before, after) and not (state.feature_level >= MEASURED_STATES and moves_route(before, after))
+    return are_replicas_compatible(state, before, after) and not (
+        state.feature_level >= MEASURED_STATES and moves_route(before, after)
+    )
 
 
 def _differ_only_for_routes(state: State, one: AppSpec, other: AppSpec) -> bool:
@@ -137,7 +139,7 @@ def _differ_only_on_nodes(state: State, before: Sequence[Port], after: Sequence[
     )
 
 
-def is_only_watched(state: State, deployment: Deployment) -> bool:
+def is_only_monitoring(state: State, deployment: Deployment) -> bool:
     """Return whether the deployment is only monitoring its result, and so may end early for the next one."""
     if state.feature_level < MEASURED_STATES or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return False
@@ -169,7 +171,7 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         deployment, same = replace(deployment, strategy=RollingUpdate()), True
     requested = deployment.strategy
     if not same and must_roll(draft.state, app, specs[0], requested):
-        deployment = replace(deployment, strategy=_in_place(requested))
+        deployment = replace(deployment, strategy=_as_rolling_update(requested))
     if draft.state.feature_level >= ENDING_APPS and isinstance(deployment.strategy, RollingUpdate | Simple):
         deployment = replace(deployment, one_shot=is_one_shot(draft.state, app, specs[0]))
     strategy = deployment.strategy
@@ -180,18 +182,18 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     is_migration = hooks is not None and hooks.pre is not None and not deployment.reason
     if app.standby is not None and not same and _returns_to_standby(draft, app, deployment, specs[0]):
         revisions: tuple[int, ...] = (app.standby.revision,)
-        deployment = replace(deployment, forgiven=_without_broken(draft, app, app.standby.revision))
+        deployment = replace(deployment, forgiven=_retire_broken_replicas(draft, app, app.standby.revision))
         app = replace(app, standby=Standby(app.standby.revision, deployment.replicas))
     else:
         app = end_standby(draft, app)
         revisions = (app.revision,) if same else tuple(draft.put_spec(spec) for spec in specs)
         if not same and not is_migration:
-            _order_snapshots(draft, app, deployment, specs, revisions)
+            _request_snapshots(draft, app, deployment, specs, revisions)
     if is_migration:
-        _order_snapshots(draft, app, deployment, specs, revisions, hook=deployment.id)
+        _request_snapshots(draft, app, deployment, specs, revisions, hook=deployment.id)
     for spec in specs:
         # The volumes must exist before the first replica is placed. Otherwise each node would create its own.
-        provide_volumes(draft, spec)
+        ensure_volumes(draft, spec)
     rolled_back_images.record_update(draft, app, specs[0])
     app = record_followed(draft.state, app, specs[0], starts=not same)
     app = replace(app, rollout=deployment.id, data_versions=deployment.data_versions)
@@ -206,7 +208,7 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         new_revisions=revisions,
         in_place=same,
         previous_replicas=app.spec.replicas,
-        steps=steps_of(deployment.strategy, app.spec.replicas),
+        steps=count_steps(deployment.strategy, app.spec.replicas),
         message="",
     )
     emit(draft, EventType.DEPLOYMENT_STARTED, deployment)
@@ -221,7 +223,7 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     return start(draft, app, deployment)
 
 
-def _order_snapshots(
+def _request_snapshots(
     draft: Draft, app: App, deployment: Deployment, specs: list[AppSpec], revisions: tuple[int, ...], *, hook: str = ""
 ) -> None:
     """Request pre-update snapshots of the app's volumes.
@@ -232,13 +234,13 @@ def _order_snapshots(
     volumes = list_volumes(draft.state, app, specs)
     earlier = (draft.state.specs[app.name, entry.revision] for entry in app.history)
     is_repair = bool(volumes) and (
-        bool(app.failed_rollout) or any(alike(draft.state, spec, specs[0]) for spec in earlier)
+        bool(app.failed_rollout) or any(are_replicas_compatible(draft.state, spec, specs[0]) for spec in earlier)
     )
     for volume in volumes:
         if deployment.reason:
             update_snapshot.extend_due(draft, volume, app, revisions)
         else:
-            update_snapshot.make_due(draft, volume, app, revisions, is_repair=is_repair, hook=hook)
+            update_snapshot.request_snapshot(draft, volume, app, revisions, is_repair=is_repair, hook=hook)
 
 
 def must_roll(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool:
@@ -252,7 +254,7 @@ def must_roll(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool
     return runs_beside and bool(list_inherited_mounts(state, app.name, spec))
 
 
-def _in_place(strategy: Strategy) -> RollingUpdate:
+def _as_rolling_update(strategy: Strategy) -> RollingUpdate:
     """Return a rolling update with the checks and hooks of `strategy`, for replicas that inherit their data.
 
     The time for which a canary would be watched becomes the new replica's monitoring period.
@@ -273,7 +275,7 @@ def _returns_to_standby(draft: Draft, app: App, deployment: Deployment, spec: Ap
     return replace(stored, replicas=spec.replicas) == spec
 
 
-def _without_broken(draft: Draft, app: App, revision: int) -> int:
+def _retire_broken_replicas(draft: Draft, app: App, revision: int) -> int:
     """Remove the failing replicas of `revision` that are not serving, so that they are replaced.
 
     Return how many others have failed before but are serving. The deployment must not count those as its own failures.
@@ -310,7 +312,7 @@ def start(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         draft.put_app(replace(app, standby=Standby(deployment.new_revision, deployment.replicas)))
     deployment = put_deployment(draft, deployment, step=1, step_at_s=draft.time_s, message="")
     if deployment.in_place:
-        deployment = take_over(draft, app, deployment)
+        deployment = promote_spec(draft, app, deployment)
     emit(draft, EventType.DEPLOYMENT_STEP, deployment)
     return deployment
 
@@ -328,7 +330,7 @@ def end_standby(draft: Draft, app: App) -> App:
     return app
 
 
-def take_over(draft: Draft, app: App, deployment: Deployment) -> Deployment:
+def promote_spec(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     """Promote the new spec to be the app's spec. In a blue-green deployment, this also switches the traffic."""
     new, old = deployment.new_revision, app.revision
     spec = draft.state.specs[app.name, new]
@@ -337,7 +339,7 @@ def take_over(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         standby = Standby(old, app.spec.replicas, draft.time_s + deployment.strategy.keep_old_s)
     if deployment.in_place:
         target = target_spec(app, deployment)
-        spec = replace(spec, **{name: getattr(target, name) for name in (*_NOT_OF_REPLICAS, *_WITH_LIVE_PINS, "ports")})
+        spec = replace(spec, **{name: getattr(target, name) for name in (*_IN_PLACE_FIELDS, *_WITH_LIVE_PINS, "ports")})
     app = replace(app, standby=standby)
     reason = f"{deployment.id}: {deployment.reason or spec.image}"
     before = set_spec(draft, app, spec.sized(deployment.replicas), new, reason)
@@ -370,13 +372,13 @@ def set_spec(draft: Draft, app: App, spec: AppSpec, revision: int, reason: str) 
     if changed_in_place or revision != app.revision:
         number = history[-1].number + 1 if history else 1
         history = (*history, Revision(number, revision, draft.time_s, reason))
-    forgotten, history = history[:-HISTORY], history[-HISTORY:]
+    forgotten, history = history[:-MAX_HISTORY_REVISIONS], history[-MAX_HISTORY_REVISIONS:]
     previous, previous_services = app.revision, app.service_names
     app = replace(app, spec=spec, revision=revision, updated_at_s=draft.time_s, history=history)
     draft.put_app(app)
-    serve_app(draft, app)
+    create_app_services(draft, app)
     if app.service_names != previous_services:
-        end_unused(draft, previous_services, app.name)
+        delete_unused_services(draft, previous_services, app.name)
     draft.forget_unused_specs(app.name, [entry.revision for entry in forgotten])
     draft.emit(
         EventType.SERVICE_UPDATED,
@@ -389,7 +391,7 @@ def set_spec(draft: Draft, app: App, spec: AppSpec, revision: int, reason: str) 
     return before
 
 
-def turn_back(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
+def begin_rollback(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
     """Start rolling back to the old revision. If its replicas are still on standby, they get traffic at once."""
     stop_hooks(draft, deployment, reason)
     if draft.state.feature_level >= ROLLBACK_SHARES:
@@ -412,18 +414,18 @@ def turn_back(draft: Draft, app: App, deployment: Deployment, reason: str) -> De
                 restore_failure(draft, app)
         return _put_rolling_back(draft, deployment, reason)
     old = deployment.old_revision
-    standby = Standby(deployment.new_revision, 0, 0.0) if _stands_by(draft, app, deployment) else None
+    standby = Standby(deployment.new_revision, 0, 0.0) if _can_standby_take_over(draft, app, deployment) else None
     spec = draft.state.specs[app.name, old]
-    spec = spec.sized(_replicas_before(app, deployment, spec))
-    provide_volumes(draft, spec)
+    spec = spec.sized(_replicas_after_rollback(app, deployment, spec))
+    ensure_volumes(draft, spec)
     app = replace(app, rollout=deployment.id, standby=standby)
     deployment = _put_rolling_back(draft, deployment, reason)
-    same = deployment.new_revision == app.revision and alike(draft.state, app.spec, spec)
+    same = deployment.new_revision == app.revision and are_replicas_compatible(draft.state, app.spec, spec)
     set_spec(draft, app, spec, app.revision if same else old, f"{deployment.id} rolled back")
     return deployment
 
 
-def _stands_by(draft: Draft, app: App, deployment: Deployment) -> bool:
+def _can_standby_take_over(draft: Draft, app: App, deployment: Deployment) -> bool:
     """Return whether the old replicas on standby can take over immediately.
 
     At least as many must be serving as there are serving new replicas, or as there were replicas before the deployment.
@@ -434,7 +436,7 @@ def _stands_by(draft: Draft, app: App, deployment: Deployment) -> bool:
     return serving[app.standby.revision] >= min(serving[app.revision], deployment.previous_replicas)
 
 
-def _replicas_before(app: App, deployment: Deployment, spec: AppSpec) -> int:
+def _replicas_after_rollback(app: App, deployment: Deployment, spec: AppSpec) -> int:
     """Return the replica count after a rollback, keeping any count that a user or autoscaling has set since."""
     autoscaled = spec.autoscale is not None and app.spec.autoscale is not None
     scaled_since = app.spec.replicas != deployment.replicas
@@ -476,7 +478,7 @@ def complete_at_once(draft: Draft, app: App, deployment: Deployment) -> None:
     """Give an app without replicas its new spec, without hooks, snapshots or an automatic rollback."""
     spec = target_spec(app, deployment).sized(deployment.replicas)
     revision, app = draft.put_spec(spec), replace(app, data_versions=deployment.data_versions)
-    provide_volumes(draft, spec)
+    ensure_volumes(draft, spec)
     # Otherwise an automatic image update would repeat the migration that the restore has undone.
     rolled_back_images.record_update(draft, app, spec)
     before = set_spec(draft, record_followed(draft.state, app, spec), spec, revision, f"restored: {spec.image}")
@@ -488,7 +490,7 @@ def complete_at_once(draft: Draft, app: App, deployment: Deployment) -> None:
 def abandon(draft: Draft, app: App, message: str) -> None:
     """End the deployments of an app that has no replicas, keeping its current spec."""
     running = draft.state.find_deployment(app)
-    end_with_app(draft, app, message)
+    fail_unfinished_deployments(draft, app, message)
     draft.put_app(replace(end_standby(draft, app), rollout="", failed_rollout=""))
     if running is not None:
         abandoned = (draft.before.specs.get((app.name, each)) for each in running.new_revisions)
@@ -496,7 +498,7 @@ def abandon(draft: Draft, app: App, message: str) -> None:
         draft.forget_unused_specs(app.name, [running.old_revision, *running.new_revisions])
 
 
-def end_with_app(draft: Draft, app: App, message: str = "the app was deleted") -> None:
+def fail_unfinished_deployments(draft: Draft, app: App, message: str = "the app was deleted") -> None:
     """Fail all unfinished deployments of an app."""
     for deployment in draft.state.list_deployments(app.name):
         if not deployment.status.finished:

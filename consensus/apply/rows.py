@@ -20,7 +20,7 @@ def create(draft: Draft, command: CreateRow[Any]) -> AnyOutcome:
     table = find_command_table(type(command))
     key = getattr(command.row, table.key)
     if key in getattr(draft.state, table.name):
-        return conflict(f"{_noun(table)} {key!r} already exists")
+        return conflict(f"{_resource_type_name(table)} {key!r} already exists")
     draft.put(command.row)
     return _done(draft, table, key, "created")
 
@@ -29,7 +29,7 @@ def update(draft: Draft, command: UpdateRow[Any]) -> AnyOutcome:
     table = find_command_table(type(command))
     key = getattr(command.row, table.key)
     if key not in getattr(draft.state, table.name):
-        return not_found(_noun(table), key)
+        return not_found(_resource_type_name(table), key)
     draft.put(command.row)
     return _done(draft, table, key, "updated")
 
@@ -37,12 +37,12 @@ def update(draft: Draft, command: UpdateRow[Any]) -> AnyOutcome:
 def delete(draft: Draft, command: DeleteRow[Any]) -> AnyOutcome:
     table = find_command_table(type(command))
     if command.name not in getattr(draft.state, table.name):
-        return not_found(_noun(table), command.name)
+        return not_found(_resource_type_name(table), command.name)
     draft.delete(table.row, command.name)
     return _done(draft, table, command.name, "deleted")
 
 
-def _noun(table: Table) -> str:
+def _resource_type_name(table: Table) -> str:
     """Return the row type's name for messages, such as "network policy" for `NetworkPolicy`."""
     return re.sub(r"(?<=[a-z])(?=[A-Z])", " ", table.row.__name__).lower()
 

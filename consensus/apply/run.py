@@ -81,7 +81,7 @@ def attempt(draft: Draft, run: Run, slots: list[int]) -> list[Task]:
     return tasks
 
 
-def note_change(draft: Draft, before: Task, task: Task) -> None:
+def on_task_change(draft: Draft, before: Task, task: Task) -> None:
     """Update the run of `task` after a change of the task's status."""
     run = draft.state.runs.get(task.run)
     if run is None or run.status.finished or before.is_ended_attempt or not task.is_ended_attempt:
@@ -94,13 +94,13 @@ def note_change(draft: Draft, before: Task, task: Task) -> None:
             finish(draft, run, JobRunStatus.SUCCEEDED, "")
         else:
             draft.put_run(run)
-    elif not _was_cut_short(run, task) and (
+    elif not _was_interrupted(run, task) and (
         status.state is not TaskState.STOPPED or before.status.state >= TaskState.STARTING
     ):
         _count_failure(draft, run, status.message or f"attempt {task.id} was {status.state.word}")
 
 
-def _was_cut_short(run: Run, task: Task) -> bool:
+def _was_interrupted(run: Run, task: Task) -> bool:
     """Return whether the cluster stopped the task, as for a drain, so that it does not count as a failure.
 
     In a run without retries it does count as one, because the work must not start twice.
@@ -108,12 +108,12 @@ def _was_cut_short(run: Run, task: Task) -> bool:
     return not task.wanted and run.policy.backoff_limit > 0
 
 
-def note_loss(draft: Draft, task: Task) -> None:
+def on_task_lost(draft: Draft, task: Task) -> None:
     """Count a failure if `task`, which is being deleted, may have run and has not reported its end."""
     run = draft.state.runs.get(task.run)
     if run is None or run.status.finished or task.is_ended_attempt or task.status.state < TaskState.STARTING:
         return
-    if _was_cut_short(run, task):
+    if _was_interrupted(run, task):
         return
     _count_failure(draft, run, f"attempt {task.id} was lost with node {task.node_id}")
 

@@ -38,7 +38,7 @@ def begin(draft: Draft, command: BeginSecondFactor) -> AnyOutcome:
 def confirm(draft: Draft, command: ConfirmSecondFactor) -> AnyOutcome:
     if find_second_factor(draft.state, command.user_id) is not None:
         return _IS_ON
-    factor = _spend(draft, draft.state.second_factors.get(command.user_id), command.proof)
+    factor = _consume_code(draft, draft.state.second_factors.get(command.user_id), command.proof)
     if isinstance(factor, Refusal):
         return factor
     draft.put(
@@ -47,14 +47,14 @@ def confirm(draft: Draft, command: ConfirmSecondFactor) -> AnyOutcome:
             is_confirmed=True,
             recovery_hashes=command.recovery_hashes,
             kept_token_id=command.token_id,
-            kept_version=_end_tokens(draft, command.user_id),
+            kept_version=_invalidate_tokens(draft, command.user_id),
         )
     )
     return Done()
 
 
 def use_code(draft: Draft, command: UseCode) -> AnyOutcome:
-    factor = _spend(draft, find_second_factor(draft.state, command.user_id), command.proof)
+    factor = _consume_code(draft, find_second_factor(draft.state, command.user_id), command.proof)
     if isinstance(factor, Refusal):
         return factor
     draft.put(factor)
@@ -73,7 +73,7 @@ def count_wrong_code(draft: Draft, command: CountWrongCode) -> AnyOutcome:
 
 
 def replace_recovery_codes(draft: Draft, command: ReplaceRecoveryCodes) -> AnyOutcome:
-    factor = _spend(draft, find_second_factor(draft.state, command.user_id), command.proof)
+    factor = _consume_code(draft, find_second_factor(draft.state, command.user_id), command.proof)
     if isinstance(factor, Refusal):
         return factor
     draft.put(replace(factor, recovery_hashes=command.recovery_hashes))
@@ -86,10 +86,10 @@ def remove(draft: Draft, command: RemoveSecondFactor) -> AnyOutcome:
     factor = find_second_factor(draft.state, command.user_id)
     if factor is None:
         return conflict(f"user {command.user_id!r} has no second factor")
-    if command.proof is not None and isinstance(refusal := _spend(draft, factor, command.proof), Refusal):
+    if command.proof is not None and isinstance(refusal := _consume_code(draft, factor, command.proof), Refusal):
         return refusal
     forget(draft, command.user_id)
-    _end_tokens(draft, command.user_id)
+    _invalidate_tokens(draft, command.user_id)
     return Done()
 
 
@@ -106,7 +106,7 @@ def unlock(draft: Draft, user_id: str) -> None:
         draft.put(replace(factor, wrong_codes=0, locked_until_s=0.0))
 
 
-def _spend(draft: Draft, factor: SecondFactor | None, proof: Proof) -> SecondFactor | Refusal:
+def _consume_code(draft: Draft, factor: SecondFactor | None, proof: Proof) -> SecondFactor | Refusal:
     """Return `factor` with the code marked as used, or a refusal if the code was used or the user is locked out."""
     if factor is None or factor.id != proof.factor_id:
         return _REPLACED
@@ -120,7 +120,7 @@ def _spend(draft: Draft, factor: SecondFactor | None, proof: Proof) -> SecondFac
     return USED if proof.step <= factor.last_step else replace(unlocked, last_step=proof.step)
 
 
-def _end_tokens(draft: Draft, user_id: str) -> int:
+def _invalidate_tokens(draft: Draft, user_id: str) -> int:
     """Invalidate the user's tokens by incrementing the credentials version, and return the new version."""
     user = draft.state.users[user_id]
     draft.put(replace(user, credentials_version=user.credentials_version + 1))

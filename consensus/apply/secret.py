@@ -8,7 +8,7 @@ from consensus.apply import versions
 from consensus.apply.draft import Draft
 from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.model.event import EventType
-from consensus.model.namespace import in_url
+from consensus.model.namespace import format_for_url
 from consensus.model.ownership import AuthorRights
 from consensus.model.secret import SealedValue, Secret, SecretAccess, SecretVersion
 from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
@@ -18,7 +18,7 @@ def create(draft: Draft, command: CreateSecret) -> AnyOutcome:
     row = command.row
     if row.name in draft.state.secrets:
         return conflict(
-            f"secret {row.name!r} already exists; PUT /security/secrets/{in_url(row.name)} gives it a new value"
+            f"secret {row.name!r} already exists; PUT /security/secrets/{format_for_url(row.name)} gives it a new value"
         )
     row = replace(row, versions=[], created_at_s=draft.time_s)
     row = _with_value(draft, row, row.created_by, command.value, command.author_rights)
@@ -44,7 +44,7 @@ def update(draft: Draft, command: UpdateSecret) -> AnyOutcome:
             return invalid(f"{name}: only secrets of type registry have it, and {row.name!r} is of type {row.type}")
     if command.value is not None and command.version != row.version + 1:
         return conflict(f"secret {row.name!r} got another value meanwhile: try again")
-    if refusal := versions.update_rights(draft, row, command):
+    if refusal := versions.update_author_permissions(draft, row, command):
         return refusal
     changed = versions.changed(
         draft,
@@ -67,7 +67,7 @@ def delete(draft: Draft, command: DeleteSecret) -> AnyOutcome:
     row = draft.state.secrets.get(command.name)
     if row is None:
         return not_found("secret", command.name)
-    refusal = versions.in_use(draft, row, "secret")
+    refusal = versions.check_unused(draft, row, "secret")
     if refusal is None:
         versions.emit(draft, EventType.SECRET_DELETED, row)
         versions.forget(draft, row, SecretVersion)

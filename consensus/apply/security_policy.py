@@ -32,7 +32,7 @@ def refused_images(draft: Draft, spec: WorkloadSpec, strategy: Strategy | None =
     if not draft.state.image_policies:
         return None
     brought = image_policy.find_new_images(draft.state, spec.name, image_policy.list_images(spec, strategy))
-    for image, objection in image_policy.judge_images(draft.state, brought, spec.namespace, draft.time_s):
+    for image, objection in image_policy.evaluate_images(draft.state, brought, spec.namespace, draft.time_s):
         if objection.blocks:
-            return conflict(image_policy.describe_objection(image, objection))
+            return conflict(image_policy.describe_violation(image, objection))
     return None

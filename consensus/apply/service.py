@@ -14,7 +14,7 @@ from consensus.commands import CreateService, DeleteService, UpdateService
 from consensus.log.features import NAMES_PER_NAMESPACE
 from consensus.model.app import App
 from consensus.model.event import EventType
-from consensus.model.namespace import in_url
+from consensus.model.namespace import format_for_url
 from consensus.model.network import Network
 from consensus.model.published_port import PublishedPort
 from consensus.model.service import Service, free_address
@@ -24,7 +24,9 @@ from consensus.store.tables import find_namespace
 
 def create(draft: Draft, command: CreateService) -> AnyOutcome:
     if command.name in draft.state.services:
-        return conflict(f"service {command.name!r} already exists; PUT /services/{in_url(command.name)} changes it")
+        return conflict(
+            f"service {command.name!r} already exists; PUT /services/{format_for_url(command.name)} changes it"
+        )
     service = Service(name=command.name, namespace=command.namespace, created_at_s=draft.time_s, own=True)
     return _put(draft, replace(service, **command.given()))
 
@@ -47,7 +49,7 @@ def delete(draft: Draft, command: DeleteService) -> AnyOutcome:
     return Done()
 
 
-def serve_app(draft: Draft, app: App) -> None:
+def create_app_services(draft: Draft, app: App) -> None:
     """Create the services of `app` that do not exist."""
     for name in app.service_names:
         if name not in draft.state.services:
@@ -55,7 +57,7 @@ def serve_app(draft: Draft, app: App) -> None:
             _emit_update(draft, name, app.name)
 
 
-def end_unused(draft: Draft, names: Iterable[str], app: str) -> None:
+def delete_unused_services(draft: Draft, names: Iterable[str], app: str) -> None:
     """Delete former services of `app`, except those that another app uses or a user created."""
     for name in names:
         service = draft.state.services.get(name)
@@ -64,7 +66,7 @@ def end_unused(draft: Draft, names: Iterable[str], app: str) -> None:
 
 
 def _put(draft: Draft, service: Service) -> AnyOutcome:
-    refusal = _port_conflict(draft, service) or _without_port(service)
+    refusal = _port_conflict(draft, service) or _check_endpoint_ports(service)
     if refusal is not None:
         return refusal
     _store(draft, service)
@@ -105,7 +107,7 @@ def _port_conflict(draft: Draft, service: Service) -> Refusal | None:
     return None
 
 
-def _without_port(service: Service) -> Refusal | None:
+def _check_endpoint_ports(service: Service) -> Refusal | None:
     """Return a refusal if an external endpoint has no port, while the target port is a name that only apps define."""
     name = next((port.target for port in service.ports if isinstance(port.target, str)), None)
     for i, endpoint in enumerate(service.endpoints if name else ()):

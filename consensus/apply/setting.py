@@ -7,7 +7,7 @@ from consensus.apply.draft import Draft
 from consensus.commands import ChangeSettings, SetSetting, UnsetSetting
 from consensus.log.features import CERTIFICATE_DIRECTORIES
 from consensus.model.domain_settings import API_DOMAIN, DomainSettings
-from consensus.model.setting import Setting, SettingKind, Value, kinds, section_of
+from consensus.model.setting import Setting, SettingDefinition, Value, kinds, section_of
 from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
 from consensus.queries.domains import list_domain_specs
 
@@ -56,11 +56,11 @@ def _finish(draft: Draft, before: DomainSettings) -> AnyOutcome:
     if domains.dns_hook and domains.dns_provider:
         return invalid("domains.dns_hook and domains.dns_provider: expected one of them; unset the other first")
     if draft.state.feature_level >= CERTIFICATE_DIRECTORIES and not domains.orders_like(before):
-        certificate.end_pauses(draft)
+        certificate.cancel_backoffs(draft)
     return Done()
 
 
-def _kind(draft: Draft, key: str) -> SettingKind | None:
+def _kind(draft: Draft, key: str) -> SettingDefinition | None:
     """Return a setting's definition, or None if it is unknown, or some node's version does not support it yet."""
     kind = kinds().get(key)
     return None if kind is None or kind.level > draft.state.feature_level else kind

@@ -15,7 +15,7 @@ from consensus.store.anonymous_volumes import list_slots_with_data
 from consensus.store.state import State
 
 
-def wanted_by_slot(tasks: Iterable[Task]) -> dict[int, list[Task]]:
+def desired_tasks_by_slot(tasks: Iterable[Task]) -> dict[int, list[Task]]:
     """Group an app's desired tasks (those not being removed) by slot."""
     slots: dict[int, list[Task]] = {}
     for task in tasks:

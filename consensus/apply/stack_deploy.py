@@ -308,7 +308,7 @@ def _prune(draft: Draft, stack: str) -> None:
     if draft.state.feature_level < STACK_INTENT:
         draft.delete(StackDeploy, candidates[0].id)
         return
-    code = {row.number for row in _list_good_code(rows)[-KEPT_DEPLOYS:]}
+    code = {row.number for row in _list_successful_code_deploys(rows)[-KEPT_DEPLOYS:]}
     for row in (each for each in candidates if each.number not in code):
         if len(rows) > KEPT_DEPLOYS and (row.changes_nothing or row.number < rows[-KEPT_DEPLOYS].number):
             draft.delete(StackDeploy, row.id)
@@ -324,7 +324,7 @@ def _list_needed(state: State, stack: str, rows: Sequence[StackDeploy]) -> Itera
     yield from [row for row in rows if any(each.status == "running" for each in row.migrations.values())][:1]
 
 
-def _list_good_code(rows: Iterable[StackDeploy]) -> list[StackDeploy]:
+def _list_successful_code_deploys(rows: Iterable[StackDeploy]) -> list[StackDeploy]:
     """Return the successful deploys that changed code, including settings changes that repaired a version."""
     found, last = [], None
     for row in (each for each in rows if each.status is StackDeployStatus.SUCCEEDED):
@@ -358,7 +358,7 @@ def track(draft: Draft) -> None:
             continue
         open_row = None if draft.origin is None or table == "pipelines" else find_open_deploy(draft.state, stack)
         if open_row is not None and not _is_step(open_row, written):
-            _note_manual_change(draft, open_row, table, key)
+            _record_manual_change(draft, open_row, table, key)
     track_migrations(draft)
 
 
@@ -392,7 +392,7 @@ def _exists(state: State, stack: str) -> bool:
     return bool(has_apps or state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack) or list_rows(state, "jobs", stack))
 
 
-def _note_manual_change(draft: Draft, row: StackDeploy, table: str, key: str) -> None:
+def _record_manual_change(draft: Draft, row: StackDeploy, table: str, key: str) -> None:
     name, before, after = short(key), getattr(draft.before, table).get(key), getattr(draft.state, table).get(key)
     if name in row.overridden or not (name in row.objects.apps or any(each.name == name for each in row.changes)):
         return

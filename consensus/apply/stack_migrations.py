@@ -24,7 +24,7 @@ from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
-from consensus.queries.endings import get_coming_revision, has_ended
+from consensus.queries.endings import get_next_revision, has_ended
 from consensus.queries.lost_replicas import is_on_lost_node
 from consensus.queries.stack_deploys import find_row, list_deploys, list_replicas
 from consensus.store import lookups
@@ -56,7 +56,7 @@ def attach_migrations(state: State, row: StackDeploy) -> StackDeploy:
     def attach(name: str) -> Migration:
         if name in queued or (found := _find_workload(state, row, name)) is None:
             return Migration()
-        revision = get_coming_revision(state, found) if isinstance(found, App) else found.revision
+        revision = get_next_revision(state, found) if isinstance(found, App) else found.revision
         return _observe(state, row, name, Migration(revision=revision))
 
     return replace(row, migrations={name: attach(name) for name in list_migrations(row.objects)})
@@ -93,7 +93,7 @@ def _observe(state: State, row: StackDeploy, name: str, known: Migration) -> Mig
     found = _find_workload(state, row, name)
     if isinstance(found, App):
         seen = _observe_app(state, found, known.revision)
-        is_coming = bool(found.rollout) and get_coming_revision(state, found) == known.revision
+        is_coming = bool(found.rollout) and get_next_revision(state, found) == known.revision
     else:
         seen, is_coming = None if found is None else _observe_job(state, found, known.revision), False
     if seen is None or (seen is MigrationStatus.PENDING and known.status in _UNFINISHED):
@@ -139,7 +139,7 @@ def skip_one_shots(draft: Draft, stack: str, names: Iterable[str]) -> None:
         if (update := find_running_deployment(draft.state, app)) is not None:
             stop_hooks(draft, update, "the one-shot does not run again")
             if not update.promoted:
-                update = rollout.take_over(draft, app, update)
+                update = rollout.promote_spec(draft, app, update)
             app = rollout.end_standby(draft, draft.state.apps[app.name])
             update = rollout.finish(draft, app, update, DeploymentStatus.COMPLETED, "restored without running it again")
             rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, update)

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from consensus.apply.naming import as_written
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import STACK_STATES
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
 from consensus.model.mounts import DataMount
@@ -21,7 +21,7 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
-from consensus.queries.endings import get_coming_revision, is_stopped, list_awaited
+from consensus.queries.endings import get_next_revision, is_stopped, list_awaited
 from consensus.queries.stack_deploys import find_open_deploy, find_row, find_settings_version, list_deploys
 from consensus.queries.stack_rendering import find_rendering
 from consensus.queries.stack_state import has_succeeded
@@ -59,14 +59,14 @@ def capture_working(state: State, stack: str) -> ReplacedObjects:
     present = capture(state, stack, ReplacedObjects())
     apps = {short(app.name): app for app in list_rows(state, "apps", stack)}
     done = [
-        name for name in list_succeeded(state, stack) if get_coming_revision(state, apps[name]) == apps[name].revision
+        name for name in list_succeeded(state, stack) if get_next_revision(state, apps[name]) == apps[name].revision
     ]
     row, rejected = state.stack_states.get(stack), list_rejected(state, stack)
     if row is None or row.baseline is None or not rejected:
         return replace(present, completed=done)
     earlier = {name: row.baseline.apps.get(name) for name in rejected}
     for name, app in apps.items():
-        awaited = list_awaited(state, app.name, get_coming_revision(state, app))
+        awaited = list_awaited(state, app.name, get_next_revision(state, app))
         if any(short(each.name) in rejected for each in awaited):
             earlier[name] = row.baseline.apps.get(name)
     earlier = {name: spec and _stop(spec) if is_stopped(state, apps[name]) else spec for name, spec in earlier.items()}
@@ -99,7 +99,7 @@ def list_rejected(state: State, stack: str) -> list[str]:
         name
         for app in list_rows(state, "apps", stack)
         if (name := short(app.name)) in listed and (name in completed or name not in row.baseline.apps)
-        if not has_succeeded(state, app) or get_coming_revision(state, app) != app.revision
+        if not has_succeeded(state, app) or get_next_revision(state, app) != app.revision
     )
 
 
@@ -126,7 +126,7 @@ def _stop(spec: AppSpec) -> AppSpec:
 
 def capture(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjects:
     """Capture the stack's members as they will be when its rollouts and the `pending` changes are done."""
-    apps = (find_coming_spec(state, app) for app in list_rows(state, "apps", stack))
+    apps = (find_target_spec(state, app) for app in list_rows(state, "apps", stack))
     jobs = (job.unpaused_spec for job in list_rows(state, "jobs", stack))
     files = find_row(state, "secrets", stack, STACK_LABEL)
     return ReplacedObjects(

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.apply import released_conflicts
-from consensus.apply.rollout import is_only_watched, target_spec
+from consensus.apply.rollout import is_only_monitoring, target_spec
 from consensus.log.features import STORED_SOURCES
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -49,7 +49,7 @@ def find_running_deployment(state: State, app: App) -> Deployment | None:
     return None if deployment.status is DeploymentStatus.ROLLING_BACK else deployment
 
 
-def find_coming_spec(state: State, app: App) -> AppSpec:
+def find_target_spec(state: State, app: App) -> AppSpec:
     """Return the spec that the app will have after its running deployment, or else its current spec."""
     deployment = find_running_deployment(state, app)
     return app.spec if deployment is None else target_spec(app, deployment)
@@ -68,7 +68,7 @@ def find_blockers(state: State, stack: str, updated: Collection[str]) -> Blocker
     for name in sorted(updated):
         app = find_row(state, "apps", stack, name)
         rollout = None if app is None else state.find_deployment(app)
-        if rollout is None or is_only_watched(state, rollout):
+        if rollout is None or is_only_monitoring(state, rollout):
             continue
         if rollout.status is DeploymentStatus.ROLLING_BACK:
             awaited.append(f"the rollback of {name} ({rollout.id})")

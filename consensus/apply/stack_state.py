@@ -19,7 +19,7 @@ from consensus.model.restore import Restore
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import SavedDeploy, StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.model.stack_state import CurrentDeploy, StackState
-from consensus.queries.endings import get_coming_revision, has_ended, list_awaited, must_complete
+from consensus.queries.endings import get_next_revision, has_ended, list_awaited, must_complete
 from consensus.queries.inferred_state import infer_current_deploy
 from consensus.queries.stack_deploys import find_row, is_migration, list_deploys, list_replicas
 from consensus.queries.stack_state import find_current_deploy, has_succeeded
@@ -71,7 +71,7 @@ def record_rollback(draft: Draft, row: StackDeploy) -> None:
     """
     apps = (app for app in list_rows(draft.state, "apps", row.stack) if short(app.name) not in row.down)
     started = {
-        short(app.name): get_coming_revision(draft.state, app)
+        short(app.name): get_next_revision(draft.state, app)
         for app in sorted(apps, key=lambda app: app.name)
         if not must_complete(draft.state, app)
     }

@@ -33,7 +33,7 @@ def extend(draft: Draft, command: ExtendOverlay) -> AnyOutcome:
         return invalid(f"range: {problem}")
     grown = (*ranges, str(ipaddress.ip_network(command.range)))
     draft.put_cluster(replace(cluster, network=replace(cluster.network, **{field: grown})))
-    settle(draft)
+    allocate_subnets(draft)
     return Done()
 
 
@@ -47,7 +47,7 @@ def report(draft: Draft, command: ReportOverlay) -> AnyOutcome:
     return Done()
 
 
-def settle(draft: Draft) -> None:
+def allocate_subnets(draft: Draft) -> None:
     """Assign free subnets to the nodes that lack one, and raise or resolve the alerts about exhausted ranges."""
     network = Network() if draft.state.cluster is None else draft.state.cluster.network
     for field, ranges, kind, words in (

@@ -12,7 +12,7 @@ from consensus.apply import deployment
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import list_migrations
 from consensus.apply.stack_objects import list_rows
-from consensus.apply.stack_rollouts import find_coming_spec, find_running_deployment
+from consensus.apply.stack_rollouts import find_running_deployment, find_target_spec
 from consensus.commands import DeleteApp
 from consensus.log.features import STACK_STATES
 from consensus.model.app import App
@@ -56,7 +56,7 @@ def _cancel(draft: Draft, row: StackDeploy, migration: App, created: Collection[
     added = (app for app in members if short(app.name) in created and _awaits(app.spec, name))
     if not is_new and (first := next(added, None)) is not None:
         return f"still runs, because the new service {short(first.name)} waits for it"
-    waiting = [find_running_deployment(state, app) for app in members if _awaits(find_coming_spec(state, app), name)]
+    waiting = [find_running_deployment(state, app) for app in members if _awaits(find_target_spec(state, app), name)]
     for each in filter(None, (*waiting, None if is_new else update)):
         outcome = deployment.abort(draft, each.id, f"deploy {row.number} of the stack supersedes it")
         if isinstance(outcome, Refusal):

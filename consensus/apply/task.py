@@ -34,7 +34,7 @@ from consensus.queries.volume_moves import find_resuming_node
 from consensus.queries.writers import is_of_app, waits_for_node
 
 
-def mint_task(draft: Draft, app: App, slot: int, revision: int = 0) -> Task:
+def create_task(draft: Draft, app: App, slot: int, revision: int = 0) -> Task:
     """Create an unplaced task for a slot of `app`. A `revision` of 0 means the app's current revision."""
     task = _make_task(draft, app, slot, revision or app.revision)
     draft.put_task(task)
@@ -93,10 +93,10 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
         if task.app in draft.state.apps and is_withheld(draft.state, draft.state.apps[task.app]):
             continue
         node = draft.state.nodes.get(placement.node_id)
-        if node is not None and _takes(draft, node, task) and not is_task_held(draft.state, task):
+        if node is not None and _can_place_on(draft, node, task) and not is_task_held(draft.state, task):
             if find_task_conflict(draft.state, task) is not None:
                 continue
-            if not may_mount_on(draft.state, task, node.id) or not _hold_devices(draft, node, task):
+            if not may_mount_on(draft.state, task, node.id) or not _reserve_devices(draft, node, task):
                 continue
             status = replace(task.status, state=TaskState.ASSIGNED)
             task = replace(task, node_id=node.id, placement_message="", waits_for=None, status=status)
@@ -105,12 +105,12 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
     return Done()
 
 
-def _takes(draft: Draft, node: Node, task: Task) -> bool:
-    is_bound = task.bound_to == node.id and node.may_have_bound
+def _can_place_on(draft: Draft, node: Node, task: Task) -> bool:
+    is_bound = task.bound_to == node.id and node.accepts_bound_tasks
     return node.schedulable or is_bound or find_resuming_node(draft.state, task) == node.id
 
 
-def _hold_devices(draft: Draft, node: Node, task: Task) -> bool:
+def _reserve_devices(draft: Draft, node: Node, task: Task) -> bool:
     """Reserve the devices that the task needs on the node, and return whether there are enough."""
     state = draft.state
     needs = state.resolve_spec(task).device_needs
@@ -144,7 +144,7 @@ def create(draft: Draft, command: CreateTasks) -> AnyOutcome:
     for slot in command.slots:
         if slot not in filled and (slot in app.places or not app.spec.is_global):
             filled.add(slot)
-            mint_task(draft, app, slot, revision)
+            create_task(draft, app, slot, revision)
     return Done()
 
 
@@ -161,7 +161,7 @@ def remove(draft: Draft, command: RemoveTasks) -> AnyOutcome:
         retire(draft, task)
         app = draft.state.apps.get(task.app) if is_stranded(draft.state, task) else None
         if app is not None and not app.spec.is_global and keeps_old_revision(draft.state, app, task.revision):
-            mint_task(draft, app, task.slot, task.revision)
+            create_task(draft, app, task.slot, task.revision)
     return Done()
 
 
@@ -192,7 +192,7 @@ def reschedule(draft: Draft, command: RescheduleTasks) -> AnyOutcome:
 
 def release(draft: Draft, task: Task) -> None:
     """Detach a task from a node that is gone. A finished task stays, without a node; others are replaced."""
-    if not draft.state.has_done_its_work(task):
+    if not draft.state.has_finished_for_good(task):
         forget(draft, task, recreate=task.wanted)
         return
     if task.status.engine_id is not None:
@@ -233,13 +233,13 @@ def forget(draft: Draft, task: Task, *, recreate: bool) -> None:
     if task.serving:
         _emit_service(draft, task)
     if task.run:
-        run.note_loss(draft, task)
+        run.on_task_lost(draft, task)
     app = draft.state.apps.get(task.app)
     if recreate and app is not None and not app.spec.is_global:
         if app.name not in draft.state.changing_apps:
-            mint_task(draft, app, task.slot)
+            create_task(draft, app, task.slot)
         elif draft.state.is_live(app, task.revision) or keeps_old_revision(draft.state, app, task.revision):
-            mint_task(draft, app, task.slot, task.revision)
+            create_task(draft, app, task.slot, task.revision)
 
 
 def report(draft: Draft, command: ReportTasks) -> AnyOutcome:
@@ -257,11 +257,11 @@ def report(draft: Draft, command: ReportTasks) -> AnyOutcome:
         task = draft.state.tasks.get(task_id)
         if task is not None and task.node_id == node.id and task.desired_state is DesiredState.REMOVED:
             forget(draft, task, recreate=False)
-            _note_stop(draft, task)
+            _restart_deployment_deadline(draft, task)
     return Done()
 
 
-def _note_stop(draft: Draft, task: Task) -> None:
+def _restart_deployment_deadline(draft: Draft, task: Task) -> None:
     """Restart the deadline of the app's deployment, because an old replica has been removed.
 
     The deployment's version is not bumped, so that decisions in flight stay valid.
@@ -302,16 +302,16 @@ def _change_status(draft: Draft, old: Task, task: Task) -> None:
     if old.serving != task.serving or (in_parts and before.service_health != status.service_health):
         _emit_service(draft, task)
     if status.image_architecture:
-        _note_architecture(draft, task)
+        _record_architecture(draft, task)
     if status.started_at_s not in (None, before.started_at_s):
-        versions.note_access(draft, task)
+        versions.record_access(draft, task)
     if task.serving and (status.ports != before.ports or not old.serving):
-        _note_ports(draft, task)
+        _record_ports(draft, task)
     if task.run:
-        run.note_change(draft, old, task)
+        run.on_task_change(draft, old, task)
 
 
-def _note_ports(draft: Draft, task: Task) -> None:
+def _record_ports(draft: Draft, task: Task) -> None:
     """Record a serving replica's listening ports for its successors, which may start after it is gone."""
     app, ports = draft.state.apps.get(task.app), task.status.ports
     if ports is not None and app is not None and is_of_app(app, task):
@@ -335,7 +335,7 @@ def _emit_run(draft: Draft, before: TaskStatus, task: Task) -> None:
         _emit(draft, EventType.CONTAINER_STOPPED, task, exit_code=status.exit_code)
 
 
-def _note_architecture(draft: Draft, task: Task) -> None:
+def _record_architecture(draft: Draft, task: Task) -> None:
     """Store the image architecture that a node has found, for all replicas of the revision."""
     app, architecture = draft.state.apps.get(task.app), task.status.image_architecture
     if app is not None and app.architectures.get(task.revision) != architecture:

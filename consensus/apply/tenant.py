@@ -1,7 +1,7 @@
 """Applies tenant commands, and enforces tenants' quotas and isolation.
 
-`overdraft` and `trespass` check the whole effect of an entry. So they cover every way of changing an app, a job, a
-volume or a service, including rollbacks, scaling and batches.
+`check_quotas` and `check_isolation` check the whole effect of an entry. So they cover every way of changing an app, a
+job, a volume or a service, including rollbacks, scaling and batches.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from consensus.model.event import EventType
 from consensus.model.host_access import host_access
 from consensus.model.job import Job
 from consensus.model.run import JobRunStatus
-from consensus.model.tenant import Quotas, Tenant, excess
+from consensus.model.tenant import Quotas, Tenant, describe_exceeded_quotas
 from consensus.model.user import User
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
@@ -48,26 +48,26 @@ def create(draft: Draft, command: CreateTenant) -> AnyOutcome:
     tenant = replace(command.tenant, namespaces=namespaces, created_at_s=draft.time_s, updated_at_s=draft.time_s)
     if tenant.id in draft.state.tenants:
         return conflict(f"tenant {tenant.id!r} already exists")
-    refusal = _unknown_user(draft, "owner_id", tenant.owner_id) or _taken(draft, tenant.namespaces)
+    refusal = _check_user_exists(draft, "owner_id", tenant.owner_id) or _check_namespaces_free(draft, tenant.namespaces)
     if refusal is not None:
         return refusal
     draft.put_tenant(tenant)
     emit(draft, EventType.TENANT_CREATED, tenant)
-    return _not_isolated(draft, tenant) or Done()
+    return _check_isolation_level(draft, tenant) or Done()
 
 
 def update(draft: Draft, command: UpdateTenant) -> AnyOutcome:
     tenant = draft.state.tenants.get(command.tenant_id)
     if tenant is None:
         return not_found("tenant", command.tenant_id)
-    if command.owner_id is not None and (refusal := _unknown_user(draft, "owner_id", command.owner_id)):
+    if command.owner_id is not None and (refusal := _check_user_exists(draft, "owner_id", command.owner_id)):
         return refusal
     given = {name: value for name, value in structs.asdict(command).items() if value is not None}
     changes: dict[str, Any] = {name: value for name, value in given.items() if name not in ("tenant_id", "quotas")}
     if command.quotas is not None:
         changes["resource_quotas"] = convert({**structs.asdict(tenant.resource_quotas), **command.quotas}, Quotas)
     _change(draft, tenant, **changes)
-    return _not_isolated(draft, draft.state.tenants[tenant.id]) or Done()
+    return _check_isolation_level(draft, draft.state.tenants[tenant.id]) or Done()
 
 
 def suspend(draft: Draft, command: SuspendTenant) -> AnyOutcome:
@@ -103,17 +103,17 @@ def assign(draft: Draft, command: AssignNamespace) -> AnyOutcome:
     previous = draft.state.find_tenant(name)
     if previous is not None:
         if previous.id != command.previous:
-            return _taken(draft, [name]) or Done()
+            return _check_namespaces_free(draft, [name]) or Done()
         _change(draft, previous, namespaces=[each for each in previous.namespaces if each != name])
     _change(draft, draft.state.tenants[tenant.id], namespaces=[*tenant.namespaces, name])
-    return _not_isolated(draft, draft.state.tenants[tenant.id]) or Done()
+    return _check_isolation_level(draft, draft.state.tenants[tenant.id]) or Done()
 
 
 def set_member(draft: Draft, command: SetMember) -> AnyOutcome:
     tenant = draft.state.tenants.get(command.tenant_id)
     if tenant is None:
         return not_found("tenant", command.tenant_id)
-    refusal = _unknown_user(draft, "user_id", command.user_id)
+    refusal = _check_user_exists(draft, "user_id", command.user_id)
     if refusal is not None:
         return refusal
     members = {user_id: role for user_id, role in tenant.members.items() if user_id != command.user_id}
@@ -138,11 +138,11 @@ def delete(draft: Draft, command: DeleteTenant) -> AnyOutcome:
     for user in sorted((user for user in draft.state.users.values() if user.tenant == tenant.id), key=lambda u: u.id):
         _release(draft, user)
     if draft.state.feature_level >= BOUND_CREDENTIALS:
-        _end_scopes(draft, tenant.id)
+        _revoke_scopes(draft, tenant.id)
     return Done()
 
 
-def _end_scopes(draft: Draft, tenant_id: str) -> None:
+def _revoke_scopes(draft: Draft, tenant_id: str) -> None:
     """Remove a deleted tenant from roles, API keys and login providers.
 
     Otherwise their permissions would pass to the next tenant with the same id.
@@ -175,11 +175,11 @@ def contents(state: State, namespaces: Iterable[str]) -> Mapping[str, int]:
     return Counter(table for table in tables for _ in list_keys(state, table, *wanted))
 
 
-def _unknown_user(draft: Draft, field: str, user_id: str) -> Refusal | None:
+def _check_user_exists(draft: Draft, field: str, user_id: str) -> Refusal | None:
     return None if user_id in draft.state.users else invalid(f"{field}: there is no user {user_id!r}")
 
 
-def _taken(draft: Draft, namespaces: Iterable[str]) -> Refusal | None:
+def _check_namespaces_free(draft: Draft, namespaces: Iterable[str]) -> Refusal | None:
     for name in namespaces:
         owner = draft.state.find_tenant(name)
         if owner is not None:
@@ -206,18 +206,18 @@ def emit(draft: Draft, event_type: EventType, tenant: Tenant) -> None:
 # -- isolation
 
 
-def trespass(draft: Draft) -> Refusal | None:
+def check_isolation(draft: Draft) -> Refusal | None:
     """Return a refusal if an app, a job or a volume that the entry wrote would break its tenant's isolation."""
     if not draft.state.tenants:
         return None
     for table, key in draft.written:
         row = getattr(draft.state, table).get(key) if table in ("apps", "jobs", "specs", "volumes") else None
-        if (refusal := None if row is None else _overcomes(draft.state, row)) is not None:
+        if (refusal := None if row is None else _check_row_isolation(draft.state, row)) is not None:
             return refusal
     return None
 
 
-def _not_isolated(draft: Draft, tenant: Tenant) -> Refusal | None:
+def _check_isolation_level(draft: Draft, tenant: Tenant) -> Refusal | None:
     """Return a refusal if the cluster, or an existing object, is incompatible with the tenant's isolation level."""
     if not tenant.isolates:
         return None
@@ -230,10 +230,10 @@ def _not_isolated(draft: Draft, tenant: Tenant) -> Refusal | None:
     isolated = [name for each in (tenant, *state.tenants.values()) if each.isolates for name in each.namespaces]
     tables = ("apps", "jobs", "volumes")
     rows = (getattr(state, table)[key] for table in tables for key in list_keys(state, table, *isolated))
-    return next((refusal for row in rows if (refusal := _overcomes(state, row)) is not None), None)
+    return next((refusal for row in rows if (refusal := _check_row_isolation(state, row)) is not None), None)
 
 
-def _overcomes(state: State, row: App | AppSpec | Job | Volume) -> Refusal | None:
+def _check_row_isolation(state: State, row: App | AppSpec | Job | Volume) -> Refusal | None:
     spec = row.spec if isinstance(row, App | Job) else row
     tenant = state.find_tenant(spec.namespace)
     if tenant is None or not tenant.isolates:
@@ -257,7 +257,7 @@ def _overcomes(state: State, row: App | AppSpec | Job | Volume) -> Refusal | Non
 # -- quotas
 
 
-def overdraft(draft: Draft) -> Refusal | None:
+def check_quotas(draft: Draft) -> Refusal | None:
     """Return a refusal if the entry increases a tenant's usage beyond its quota.
 
     Lowering a quota or adding a namespace to a tenant stops nothing; only further growth is refused.
@@ -281,7 +281,7 @@ def overdraft(draft: Draft) -> Refusal | None:
         used, uses = count(before, tenant), count(draft.state, tenant)
         if tenant.suspended and uses.exceeds(used):
             return conflict(f"tenant {tenant.id!r} is suspended")
-        exceeded = excess(used, uses, tenant.resource_quotas)
+        exceeded = describe_exceeded_quotas(used, uses, tenant.resource_quotas)
         if exceeded:
             return conflict(f"this exceeds a quota of tenant {tenant.id!r}: {exceeded}")
     return None

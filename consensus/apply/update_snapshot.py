@@ -20,14 +20,14 @@ from consensus.model.update_snapshot import UpdateSnapshot, UpdateSnapshots
 from consensus.model.volume import BEFORE_UPDATE, Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, conflict
-from consensus.queries.copy_records import find_live_copy, is_away, is_member, list_live_copies
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed, is_member, list_live_copies
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.update_snapshots import get_snapshot_limit, is_in_use, list_update_snapshots
 from consensus.queries.volume_groups import is_in_pool
 from consensus.store.names import make_key
 from consensus.store.state import State
 
-_LONGEST_STEM = 45
+_MAX_STEM_LENGTH = 45
 """Maximum length of a snapshot name's stem, so that with ``-before-`` and ten digits it fits 63 characters."""
 
 
@@ -42,7 +42,7 @@ def list_written_volumes(state: State, owner: str, specs: Iterable[WorkloadSpec]
     """Return the local volumes with data to which an app or job writes if it has `specs`."""
     names: set[str] = set()
     for mount in (mount for spec in specs for mount in spec.all_volumes if not mount.read_only):
-        names.update(filter(mount.may_mean, state.volumes) if mount.per_replica else [mount.name])
+        names.update(filter(mount.may_refer_to, state.volumes) if mount.per_replica else [mount.name])
     if (anonymous := state.app_volumes.get(owner)) is not None:
         names.update(mount.volume for slot in anonymous.slots.values() for mount in slot.used)
     return [
@@ -66,7 +66,7 @@ def list_reached_volumes(state: State, app: App, specs: Sequence[AppSpec]) -> li
     return [volumes[name] for name in sorted(volumes)]
 
 
-def make_due(
+def request_snapshot(
     draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...], *, is_repair: bool, hook: str = ""
 ) -> None:
     """Request a snapshot, to be taken before any container of `revisions` writes to the volume.
@@ -86,7 +86,9 @@ def make_due(
     _put(draft, volume.name, [*others, due])
 
 
-def make_due_for_deploy(draft: Draft, volume: Volume, deploy: str, app: str, revision: int, *, is_repair: bool) -> str:
+def request_deploy_snapshot(
+    draft: Draft, volume: Volume, deploy: str, app: str, revision: int, *, is_repair: bool
+) -> str:
     """Request an immediate snapshot for a stack deploy, for which a container of `app` waits. Return its key."""
     due = UpdateSnapshot(
         name=_mint_name(draft, volume), app=app, due_for=(revision,), is_repair=is_repair, deploy=deploy
@@ -100,7 +102,7 @@ def cancel_due(draft: Draft, volume: str, name: str) -> None:
 
 
 def _mint_name(draft: Draft, volume: Volume) -> str:
-    word = f"{short(volume.name)[:_LONGEST_STEM]}-before-{draft.mint()}"
+    word = f"{short(volume.name)[:_MAX_STEM_LENGTH]}-before-{draft.mint()}"
     return make_key(map_namespaces(draft.state, "volumes"), volume.namespace, word)
 
 
@@ -185,7 +187,7 @@ def forget_volume(draft: Draft, volume: Volume) -> None:
             draft.put(
                 replace(snapshot, labels={key: text for key, text in snapshot.labels.items() if key != BEFORE_UPDATE})
             )
-        if copy is not None and copy.status == "present" and not is_away(draft.state, copy.node_id):
+        if copy is not None and copy.status == "present" and not is_lost_or_removed(draft.state, copy.node_id):
             _delete_unused(draft, taken)
         _put(draft, volume.name, [])
 

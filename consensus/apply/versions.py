@@ -9,13 +9,13 @@ from msgspec.structs import replace
 from consensus.apply.draft import Draft
 from consensus.commands import UpdateConfigFile, UpdateSecret
 from consensus.model.event import EventType
-from consensus.model.ownership import find_least
+from consensus.model.ownership import lowest_permission_level
 from consensus.model.secret import SecretAccess
 from consensus.model.task import Task
 from consensus.model.versions import KEPT_VERSIONS, Versioned, find_object_key, version_id
 from consensus.outcomes import Refusal, conflict, invalid
 from consensus.queries import data_uses
-from consensus.queries.authors import find_author_rights, get_version
+from consensus.queries.authors import find_author_permissions, get_version
 from consensus.store.tables import TABLE_OF
 
 V = TypeVar("V", bound=Versioned)
@@ -48,7 +48,7 @@ def changed(draft: Draft, row: V, by: str, **fields: Any) -> V:
     return replace(row, **given, updated_at_s=draft.time_s, updated_by=by) if given else row
 
 
-def update_rights(draft: Draft, row: Versioned, command: UpdateSecret | UpdateConfigFile) -> Refusal | None:
+def update_author_permissions(draft: Draft, row: Versioned, command: UpdateSecret | UpdateConfigFile) -> Refusal | None:
     """Update the author permissions recorded for an existing version, on approval or after a label change."""
     relabelled = row if command.labels is None else replace(row, labels=command.labels)
     if command.approve is not None:
@@ -57,17 +57,17 @@ def update_rights(draft: Draft, row: Versioned, command: UpdateSecret | UpdateCo
         draft.put(replace(get_version(draft.state, row, command.approve), author_rights="nodes"))
     elif command.author_rights and find_object_key(relabelled) != find_object_key(row):
         # The labels decide which Kubernetes object and key the value appears as, so changing them counts as authorship.
-        rights = find_least(command.author_rights, find_author_rights(draft.state, row))
+        rights = lowest_permission_level(command.author_rights, find_author_permissions(draft.state, row))
         draft.put(replace(get_version(draft.state, row), author_rights=rights))
     return None
 
 
-def in_use(draft: Draft, row: Versioned, noun: str) -> Refusal | None:
+def check_unused(draft: Draft, row: Versioned, noun: str) -> Refusal | None:
     """Return a refusal if anything uses `row`."""
     table = TABLE_OF[type(row)].name
     names = data_uses.list_users(draft.state, table, row.name)
     if table == "secrets":
-        names += data_uses.list_further_users(draft.state, row.name)
+        names += data_uses.list_other_users(draft.state, row.name)
     if not names:
         return None
     more = f" and {len(names) - 5} more" if len(names) > 5 else ""
@@ -85,7 +85,7 @@ def emit(draft: Draft, event_type: EventType, row: Versioned) -> None:
     draft.emit(event_type, [f"{TABLE_OF[type(row)].kind}/{row.name}"], name=row.name, version=row.version)
 
 
-def note_access(draft: Draft, task: Task) -> None:
+def record_access(draft: Draft, task: Task) -> None:
     """Record the access time of each secret that a newly started container mounts."""
     if not draft.state.secrets:
         return

@@ -21,7 +21,7 @@ from consensus.queries.replica_volumes import OWNER, explain_taken_volume
 from consensus.queries.volume_groups import make_default_policy
 
 
-def provide_volumes(draft: Draft, spec: WorkloadSpec) -> None:
+def ensure_volumes(draft: Draft, spec: WorkloadSpec) -> None:
     """Create the volumes that `spec` mounts and that do not exist yet.
 
     A per-replica volume is created later, when its replica is placed on a node.
@@ -33,7 +33,7 @@ def provide_volumes(draft: Draft, spec: WorkloadSpec) -> None:
         database.protect_volumes(draft, spec)
 
 
-def volume_taken(draft: Draft, spec: AppSpec, replicas: int) -> Refusal | None:
+def check_volume_ownership(draft: Draft, spec: AppSpec, replicas: int) -> Refusal | None:
     """Return a refusal if a replica would get an existing volume that was not created for the app."""
     reason = explain_taken_volume(draft.state, spec, replicas)
     return conflict(f"volumes: {reason}") if reason else None
@@ -56,7 +56,7 @@ def create(draft: Draft, command: CreateVolume, *, per_node: bool = False) -> An
             copy_record.make_live(draft, volume.name, volume.node_id, command.engine_name, line=draft.mint())
         elif volume.cloned_from is None:
             volume_group.set_default_policy(draft, volume.name, per_node=per_node)
-            copy_record.allow_new(draft, volume.name, volume.node_id)
+            copy_record.allow_new_copy(draft, volume.name, volume.node_id)
     return Done()
 
 
@@ -89,7 +89,7 @@ def bind_first(draft: Draft, task: Task) -> None:
         if volume is not None and volume.type == "local" and volume.node_id is None:
             bind_empty(draft, volume, task)
         elif volume is not None and task.node_id is not None:
-            copy_record.correct_place(draft, name, task.node_id)
+            copy_record.correct_pool_placement(draft, name, task.node_id)
 
 
 def bind_empty(draft: Draft, volume: Volume, task: Task) -> None:
@@ -97,7 +97,7 @@ def bind_empty(draft: Draft, volume: Volume, task: Task) -> None:
     volume_group.set_default_policy(draft, volume.name, per_node=bool(task.bound_to))
     draft.put(replace(volume, node_id=task.node_id))
     if task.node_id is not None and find_live_copy(draft.state, volume.name, task.node_id) is None:
-        copy_record.allow_new(draft, volume.name, task.node_id)
+        copy_record.allow_new_copy(draft, volume.name, task.node_id)
 
 
 def used_by(name: str, users: list[Task]) -> Refusal | None:
@@ -116,7 +116,7 @@ def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
     if not command.force and (reason := explain_refusal(draft.state, Step.VOLUME_DELETE, volume.namespace, scope)):
         return refusal or conflict(f"volume {short(volume.name)!r} is in use, because {reason}")
     if refusal is None:
-        backup.forget_of(draft, volume.name)
+        backup.delete_volume_schedules(draft, volume.name)
         database.forget_volume(draft, volume.name)
         update_snapshot.forget_volume(draft, volume)
         volume_group.leave_group(draft, volume.name, deleted=True)

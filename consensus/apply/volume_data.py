@@ -12,24 +12,24 @@ from msgspec.structs import replace
 from consensus.apply import copy_record, released_conflicts, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import forget, retire
-from consensus.apply.volume import bind_first, provide_volumes, used_by
+from consensus.apply.volume import bind_first, ensure_volumes, used_by
 from consensus.commands import BindVolume, ClaimCopy, EndDumpLoad, ResetVolume, RestoreKeptCopy, UndoVolume
 from consensus.log.features import RESTORED_LINES
 from consensus.model.copy_record import KeptCopy, Undo, copy_id
 from consensus.model.event import EventType
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.operation import Step
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.copy_records import (
     find_live_copy,
-    is_away,
+    is_lost_or_removed,
     is_member,
     list_active_users,
     list_blocking_users,
     list_live_copies,
 )
-from consensus.queries.lost_replicas import list_succeeded
+from consensus.queries.lost_replicas import list_superseded
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.operations import find_switch_conflict
 from consensus.queries.replica_volumes import make_owner_labels
@@ -64,7 +64,7 @@ def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
         return refusal
     if command.engine_name and copy_id(command.engine_name) in state.discarded_copies:
         return conflict(f"the new data of volume {volume.name!r} was deleted meanwhile")
-    volume_group.exchange_data(draft, volume.name, command.node_id, command.engine_name)
+    volume_group.prepare_data_replacement(draft, volume.name, command.node_id, command.engine_name)
     if volume.node_id is None:
         volume_group.set_default_policy(draft, volume.name)
     source = find_live_copy(state, volume.name, volume.node_id)
@@ -84,7 +84,7 @@ def restore_kept(draft: Draft, command: RestoreKeptCopy) -> AnyOutcome:
         return not_found("kept copy", command.copy_id)
     if copy.is_partial:
         return conflict(describe_partial(copy))
-    if not copy.found or is_away(state, copy.node_id):
+    if not copy.found or is_lost_or_removed(state, copy.node_id):
         return conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is away or has not reported it yet")
     name = find_or_make_key(map_namespaces(state, "volumes"), copy.namespace, command.volume)
     volume = state.volumes.get(name) or Volume(
@@ -98,7 +98,7 @@ def restore_kept(draft: Draft, command: RestoreKeptCopy) -> AnyOutcome:
         return conflict(f"volume {name!r} is used by {', '.join(task.id for task in users[:5])}: stop its apps first")
     if (refusal := refuse_switch(draft, Step.VOLUME_RESTORE, name)) is not None:
         return refusal
-    _put_back(draft, volume, copy, _make_lasting(draft, f"the restore of kept copy {copy.id}"))
+    _reinstate_kept_copy(draft, volume, copy, _make_persistent_undo(draft, f"the restore of kept copy {copy.id}"))
     return Done()
 
 
@@ -118,7 +118,7 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
     # If the copy does not expire, it may be old enough for the current data to be worth as much. So keep that without
     # expiry too.
     order = Undo(cause="an undo", index=draft.index, expires=copy.expires)
-    return go_back(draft, volume, copy, order) or Done()
+    return revert_to_kept_copy(draft, volume, copy, order) or Done()
 
 
 def end_load(draft: Draft, command: EndDumpLoad) -> AnyOutcome:
@@ -133,27 +133,27 @@ def end_load(draft: Draft, command: EndDumpLoad) -> AnyOutcome:
     copy, cause = state.kept_copies.get(live.load.undo_id), f"the return from the failed restore of {live.load.backup}"
     way = "restore the dump again"
     if copy is not None:
-        if go_back(draft, volume, copy, Undo(cause=cause)) is None:
+        if revert_to_kept_copy(draft, volume, copy, Undo(cause=cause)) is None:
             return Done()
         copy_record.hold(draft, copy)
-        command_line = f"hivemind volume undo {in_command(name, volume.namespace)}"
+        command_line = f"hivemind volume undo {format_for_command(name, volume.namespace)}"
         way += f", or go back to the data from before, which is on node {copy.node_id}, with `{command_line}`"
     problem = f"the restore of {live.load.backup} has failed, and volume {short(name)} may have only a part of it"
     copy_record.raise_restore_alert(draft, name, f"{problem}: {way}")
     return Done()
 
 
-def go_back(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo) -> Refusal | None:
+def revert_to_kept_copy(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo) -> Refusal | None:
     """Switch a volume back to a kept copy, and replace its running replicas. A refusal changes nothing."""
-    if not copy.found or is_away(draft.state, copy.node_id):
+    if not copy.found or is_lost_or_removed(draft.state, copy.node_id):
         return conflict(f"the earlier data is on node {copy.node_id}, which is away or has not reported it yet")
-    return _restart_users(draft, volume, copy.node_id, lambda: _put_back(draft, volume, copy, order))
+    return _restart_users(draft, volume, copy.node_id, lambda: _reinstate_kept_copy(draft, volume, copy, order))
 
 
 def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, order: Undo) -> Refusal | None:
     """Switch a volume to a new copy, and replace the running replicas that use it."""
     state, volume = draft.state, draft.state.volumes[name]
-    if is_away(state, node_id) or copy_id(engine_name) in state.discarded_copies:
+    if is_lost_or_removed(state, node_id) or copy_id(engine_name) in state.discarded_copies:
         return conflict(f"node {node_id}, which has the new data of volume {short(name)!r}, is away or has deleted it")
     if loading := released_conflicts.explain_loading(state, volume):
         return conflict(f"{loading}: wait for its end")
@@ -161,7 +161,7 @@ def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, orde
         return conflict(problem)
 
     def switch() -> None:
-        volume_group.exchange_data(draft, name, node_id, engine_name)
+        volume_group.prepare_data_replacement(draft, name, node_id, engine_name)
         _restore(draft, volume, node_id, engine_name, order)
 
     return _restart_users(draft, volume, node_id, switch)
@@ -169,7 +169,7 @@ def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, orde
 
 def swap(draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Undo) -> None:
     """Switch a volume that no container is using to a new or a kept copy."""
-    volume_group.exchange_data(draft, volume.name, node_id, engine_name)
+    volume_group.prepare_data_replacement(draft, volume.name, node_id, engine_name)
     if volume.node_id is None:
         volume_group.set_default_policy(draft, volume.name)
     _restore(draft, volume, node_id, engine_name, order)
@@ -181,7 +181,7 @@ def _restart_users(draft: Draft, volume: Volume, node_id: str, switch: Callable[
     users = [task for task in list_active_users(state, volume.name) if task.node_id is not None]
     if run := next((task.run for task in users if task.run), ""):
         return conflict(f"volume {name!r} is used by run {run}: wait for its end")
-    if volume.node_id not in (None, node_id) and not is_away(state, str(volume.node_id)):
+    if volume.node_id not in (None, node_id) and not is_lost_or_removed(state, str(volume.node_id)):
         others = set(list_with_data(state, find_companions(state, volume.name), str(volume.node_id))) - {volume.name}
         if others:
             return conflict(
@@ -196,14 +196,14 @@ def _restart_users(draft: Draft, volume: Volume, node_id: str, switch: Callable[
     return None
 
 
-def _make_lasting(draft: Draft, cause: str) -> Undo | None:
+def _make_persistent_undo(draft: Draft, cause: str) -> Undo | None:
     """Return an undo record that keeps the data that `cause` replaces until a user deletes it."""
     return Undo(cause=cause, index=draft.index, expires=False) if can_undo(draft.state) else None
 
 
-def _put_back(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo | None) -> None:
+def _reinstate_kept_copy(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo | None) -> None:
     state, name = draft.state, volume.name
-    volume_group.exchange_data(draft, name, copy.node_id, copy.engine_name)
+    volume_group.prepare_data_replacement(draft, name, copy.node_id, copy.engine_name)
     copy_record.emit(draft, EventType.KEPT_COPY_RESTORED, copy, restored_to=short(name))
     for other in map(state.live_copies.__getitem__, state.find(lookups.LIVE_COPIES_BY_ENGINE_NAME, copy.engine_name)):
         # If the machine has rejoined under another name, its former node may still have a record of this copy.
@@ -222,21 +222,21 @@ def reset(draft: Draft, command: ResetVolume) -> AnyOutcome:
         return conflict(f"volume {volume.name!r} is a snapshot, is not local, or has had no data yet")
     missing = [copy.node_id for copy in list_live_copies(state, volume.name) if copy.status == "missing"]
     volume_group.leave_group(draft, volume.name)
-    if is_away(state, home):
+    if is_lost_or_removed(state, home):
         users = [task for task in list_active_users(state, volume.name) if task.node_id == home]
-        succeeded = list_succeeded(state, users)
+        succeeded = list_superseded(state, users)
         if (refusal := used_by(volume.name, [task for task in users if task not in succeeded])) is not None:
             return refusal
         for task in succeeded:
             forget(draft, task, recreate=False)
-        copy_record.retire(draft, volume, home, "replaced", _make_lasting(draft, "a reset"))
+        copy_record.retire(draft, volume, home, "replaced", _make_persistent_undo(draft, "a reset"))
         draft.put(replace(volume, node_id=None))
         missing = [node_id for node_id in missing if node_id != home]
     elif not missing:
         return conflict(f"the data of volume {volume.name!r} is not missing on node {home}, so nothing was changed")
     for node_id in missing:
         _replace_waiting(draft, volume.name, node_id)
-        copy_record.allow_new(draft, volume.name, node_id)
+        copy_record.allow_new_copy(draft, volume.name, node_id)
     draft.emit(EventType.VOLUME_RESET, [f"volume/{volume.name}"], volume=volume.name, node_id=home)
     return Done()
 
@@ -262,12 +262,12 @@ def claim(draft: Draft, command: ClaimCopy) -> AnyOutcome:
         return conflict(f"no container on node {node_id} mounts volume {name!r}")
     if volume is None or volume.node_id is None:
         # A user has deleted the volume by force, and its container starts again.
-        provide_volumes(draft, state.specs[task.app, task.revision])
+        ensure_volumes(draft, state.specs[task.app, task.revision])
         bind_first(draft, task)
     elif volume.node_id == node_id:
         copy_record.expect_legacy(draft, name, node_id)
     else:
-        copy_record.allow_new(draft, name, node_id)
+        copy_record.allow_new_copy(draft, name, node_id)
     return Done()
 
 

@@ -32,10 +32,10 @@ from consensus.commands import (
 from consensus.commands.volume_group import GroupPlan
 from consensus.model.copy_record import is_pooled
 from consensus.model.namespace import short
-from consensus.model.quantity import Memory, memory_bytes, unreadable
+from consensus.model.quantity import Memory, memory_bytes, parse_problems
 from consensus.model.volume import Volume
 from consensus.model.volume_group import (
-    LONGEST_LEASE_S,
+    MAX_LEASE_S,
     DiscardedMirror,
     InSync,
     Mirror,
@@ -45,7 +45,7 @@ from consensus.model.volume_group import (
     mirror_id,
 )
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.copy_records import is_away, is_member
+from consensus.queries.copy_records import is_lost_or_removed, is_member
 from consensus.queries.undo import can_undo
 from consensus.queries.volume_groups import (
     find_companions,
@@ -82,7 +82,7 @@ def set_policy(draft: Draft, command: SetVolumePolicy) -> AnyOutcome:
 
 
 def _resize(draft: Draft, volume: Volume, size: Memory) -> AnyOutcome:
-    for field, message in unreadable("size", memory_bytes, size):
+    for field, message in parse_problems("size", memory_bytes, size):
         return invalid(f"{field}: {message}")
     if volume.type != "local" or volume.snapshot:
         kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
@@ -163,7 +163,7 @@ def arrange(draft: Draft, command: ArrangeGroups) -> AnyOutcome:
     ]
     for group in after:
         put_group(draft, group)
-    for key, node_id in sorted(_list_places(before) - _list_places(after)):
+    for key, node_id in sorted(_list_snapshot_holders(before) - _list_snapshot_holders(after)):
         _discard(draft, key, node_id)
     return Done()
 
@@ -229,12 +229,12 @@ def _apply_plan(draft: Draft, group: VolumeGroup, plan: GroupPlan) -> VolumeGrou
 def put_group(draft: Draft, group: VolumeGroup) -> None:
     """Store the group, and cancel the pending deletion of any mirror data that it needs again."""
     draft.put_volume_group(group)
-    for key, node_id in sorted(_list_places([group])):
+    for key, node_id in sorted(_list_snapshot_holders([group])):
         if mirror_id(key, node_id) in draft.state.mirror_discards:
             draft.delete(DiscardedMirror, mirror_id(key, node_id))
 
 
-def _list_places(groups: Iterable[VolumeGroup]) -> set[tuple[str, str]]:
+def _list_snapshot_holders(groups: Iterable[VolumeGroup]) -> set[tuple[str, str]]:
     """Return (replication key, node) for every node that holds the groups' snapshots.
 
     This includes the writers, which keep snapshots as the base of the next incremental transfer.
@@ -267,7 +267,7 @@ def leave_group(draft: Draft, volume: str, *, deleted: bool = False) -> None:
         draft.put_volume_group(replace(group, keys=keys))
 
 
-def exchange_data(draft: Draft, volume: str, node_id: str, engine_name: str) -> None:
+def prepare_data_replacement(draft: Draft, volume: str, node_id: str, engine_name: str) -> None:
     """Prepare a volume's group for the copy `engine_name` on the node to become the volume's data.
 
     If the copy is in the writer's storage pool, the mirrors stay and receive only the differences. A new epoch keeps
@@ -315,7 +315,7 @@ def bound_lags(draft: Draft, command: BoundLags) -> AnyOutcome:
     return Done()
 
 
-def note_room(draft: Draft, command: NoteRoom) -> AnyOutcome:
+def record_capacity_problem(draft: Draft, command: NoteRoom) -> AnyOutcome:
     group = require_group(draft, command.group, command.epoch)
     if isinstance(group, Refusal):
         return group
@@ -371,9 +371,9 @@ def report_fence(draft: Draft, command: ReportFence) -> AnyOutcome:
 
 
 def extend_lease(draft: Draft, command: ExtendLease) -> AnyOutcome:
-    if not 0 < command.seconds <= LONGEST_LEASE_S:
-        return invalid(f"seconds: expected a number above 0 and up to {LONGEST_LEASE_S:g}, got {command.seconds:g}")
-    if is_away(draft.state, command.node_id):
+    if not 0 < command.seconds <= MAX_LEASE_S:
+        return invalid(f"seconds: expected a number above 0 and up to {MAX_LEASE_S:g}, got {command.seconds:g}")
+    if is_lost_or_removed(draft.state, command.node_id):
         return conflict(f"node {command.node_id!r} counts as lost")
     for _, group in sorted(draft.state.volume_groups.items()):
         if group.writer == command.node_id and group.fence != "off" and group.failover is None:

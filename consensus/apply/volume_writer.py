@@ -32,14 +32,14 @@ from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.copy_records import find_live_copy, is_away, is_member, list_live_copies
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed, is_member, list_live_copies
 from consensus.queries.databases import list_confirmed_databases
 from consensus.queries.durable_responses import explain_missing_writes, list_confirming
 from consensus.queries.operations import describe_wait, find_move_conflict
 from consensus.queries.volume_groups import (
     can_have_pool,
     describe_initializing,
-    explain_spread,
+    explain_per_node_data,
     find_companions,
     find_group,
     find_initializing_user,
@@ -75,7 +75,7 @@ def begin_handover(draft: Draft, command: BeginHandover) -> AnyOutcome:
             return invalid(f"node: expected a node that is ready and not drained, got {to!r}")
         if outside := [short(each) for each in group.volumes if not is_in_pool(state, each)]:
             return conflict(f"volume {outside[0]!r} is not in the storage pool, so it cannot move while it is in use")
-        if spread := explain_spread(state, group.volumes, [to]):
+        if spread := explain_per_node_data(state, group.volumes, [to]):
             return conflict(spread)
     if not can_have_pool(state, to):
         problem = state.storage_pools[to].problem if to in state.storage_pools else "it has not reported one"
@@ -108,7 +108,7 @@ def cancel_handover(draft: Draft, command: CancelHandover) -> AnyOutcome:
     group = find_group(draft.state, command.volume)
     if group is None or group.handover is None or group.handover.since_s != command.since_s:
         return conflict(f"volume {short(command.volume)!r} is not being moved")
-    draft.put_volume_group(_give_up(draft, group, command.problem))
+    draft.put_volume_group(_abort_handover(draft, group, command.problem))
     return Done()
 
 
@@ -123,7 +123,7 @@ def delay_handover(draft: Draft, command: DelayHandover) -> AnyOutcome:
     return Done()
 
 
-def _give_up(draft: Draft, group: VolumeGroup, problem: str) -> VolumeGroup:
+def _abort_handover(draft: Draft, group: VolumeGroup, problem: str) -> VolumeGroup:
     handover = group.handover
     if handover is None:
         return group
@@ -139,9 +139,9 @@ def _require_handover(
         return group
     if group.handover is None or group.handover.since_s != command.since_s:
         return conflict("the move was cancelled meanwhile")
-    if has_lost_writer(draft.state, group) or is_away(draft.state, group.handover.to):
+    if has_lost_writer(draft.state, group) or is_lost_or_removed(draft.state, group.handover.to):
         return conflict("a node of the move is away")
-    if spread := explain_spread(draft.state, group.volumes, [group.handover.to]):
+    if spread := explain_per_node_data(draft.state, group.volumes, [group.handover.to]):
         return conflict(spread)
     return group, group.handover
 
@@ -201,7 +201,7 @@ def begin_failover(draft: Draft, command: BeginFailover) -> AnyOutcome:
 
 
 def _with_failover(draft: Draft, group: VolumeGroup) -> VolumeGroup:
-    group = _give_up(draft, group, f"node {group.writer} was lost")
+    group = _abort_handover(draft, group, f"node {group.writer} was lost")
     return replace(group, failover=group.failover or Failover(id=draft.index, since_s=draft.time_s))
 
 
@@ -257,9 +257,9 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         return conflict("a user has ordered another failover meanwhile")
     if not failover.ordered and group.fence != "armed":
         return conflict(f"node {group.writer!r} is not fenced")
-    if to not in group.mirror_ids or is_away(draft.state, to):
+    if to not in group.mirror_ids or is_lost_or_removed(draft.state, to):
         return conflict(f"node {to!r} is away, or has no copy")
-    if not failover.ordered and (spread := explain_spread(draft.state, group.volumes, [to])):
+    if not failover.ordered and (spread := explain_per_node_data(draft.state, group.volumes, [to])):
         return conflict(spread)
     if not failover.ordered and (unconfirmed := explain_missing_writes(draft.state, group, to)):
         return conflict(unconfirmed)
@@ -353,7 +353,7 @@ def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
         if volume.node_id == former and copy is not None and copy.status == "new":
             copy_record.retire(draft, volume, former, "replaced")
             draft.put(replace(volume, node_id=to))
-            copy_record.allow_new(draft, name, to)
+            copy_record.allow_new_copy(draft, name, to)
 
 
 def _emit(draft: Draft, event_type: EventType, group: VolumeGroup, to: str, **data: Any) -> None:

@@ -52,7 +52,7 @@ def check_spaces(text: str) -> None:
                 raise MisleadingSpace(f"line {mark.line + 1}: expected a plain space, got a no-break space")
 
 
-def _blame_spaces(text: str, error: yaml.MarkedYAMLError) -> None:
+def _raise_if_misleading_space(text: str, error: yaml.MarkedYAMLError) -> None:
     """Raise `MisleadingSpace` if there is a tab or no-break space near the parse error."""
     mark = error.problem_mark or error.context_mark
     if mark is None:
@@ -98,7 +98,7 @@ def _parse(text: str | bytes, loader_class: Any) -> Iterator[Any]:
         if error.problem == "exceeded maximum nesting depth":
             check_depth(MAX_DEPTH + 1)
         if isinstance(text, str):
-            _blame_spaces(text, error)
+            _raise_if_misleading_space(text, error)
         raise
 
 

@@ -263,7 +263,7 @@ from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore
-from consensus.model.schedule import has_added_form
+from consensus.model.schedule import uses_extended_syntax
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -1060,7 +1060,7 @@ ITEMS_SINCE: Mapping[tuple[type[Struct], str], tuple[Callable[[Any], bool], int]
 """For list fields with a newer item syntax: a predicate that detects such an item, and its level."""
 FORMS_SINCE: Mapping[tuple[type[Struct], str], tuple[Callable[[Any], bool], int]] = dict.fromkeys(
     (*((kind, "schedule") for kind in (BackupSpec, JobSpec, PipelineTriggers)), (BackupSpec, "verify_schedule")),
-    (has_added_form, 5),
+    (uses_extended_syntax, 5),
 )
 """For text fields with a newer syntax: a predicate that detects it, and its level."""
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct, field
 
-MOST_ROUTER_ID = 255
+MAX_ROUTER_ID = 255
 """The highest VRRP router id. VRRP distinguishes the addresses on a LAN by a single byte."""
 PROVIDER_TYPES = ("aws", "digitalocean", "hetzner")
 """The cloud providers at which the leader can move floating addresses."""

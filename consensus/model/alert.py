@@ -6,7 +6,7 @@ import enum
 
 from msgspec import Struct
 
-from consensus.model.namespace import word
+from consensus.model.namespace import flatten_reference
 
 
 class Severity(enum.StrEnum):
@@ -92,7 +92,7 @@ class AlertKind(enum.StrEnum):
 
     def id_of(self, subject: str = "") -> str:
         """Return the id of this kind's alert about `subject`. It contains no slash, so that it fits in a URL path."""
-        return f"{self}.{word(subject)}" if subject else self.value
+        return f"{self}.{flatten_reference(subject)}" if subject else self.value
 
 
 class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -17,7 +17,7 @@ from consensus.model.urls import server_problems, url_problems
 
 _RANKS = (Severity.INFO, Severity.WARNING, Severity.CRITICAL)
 _KINDS = ("webhook", "slack", "email", "alertmanager", "discord", "telegram", "ntfy", "heartbeat")
-LEAST_HEARTBEAT_S = 10.0
+MIN_HEARTBEAT_S = 10.0
 _MAIL_SERVER = re.compile(r"([A-Za-z0-9.-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?")
 _MAIL_ADDRESS = re.compile(r"""([^@\s,<>()\[\]\\:;"]+|"[^@\s,<>\\"]+")@([^@\s,<>()\[\]\\:;"]+|\[[\w.:]+\])""")
 """An email address according to RFC 5322, without comments."""
@@ -174,8 +174,8 @@ class HeartbeatTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     def problems(self) -> Iterator[tuple[str, str]]:
         unreadable = list(duration_problems(self, ("interval",), positive=("interval",)))
         yield from unreadable
-        if not unreadable and duration_s(self.interval) < LEAST_HEARTBEAT_S:
-            yield "interval", f"expected at least {LEAST_HEARTBEAT_S:g}s, got {self.interval}"
+        if not unreadable and duration_s(self.interval) < MIN_HEARTBEAT_S:
+            yield "interval", f"expected at least {MIN_HEARTBEAT_S:g}s, got {self.interval}"
 
 
 class AlertReceiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):

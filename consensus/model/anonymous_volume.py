@@ -14,7 +14,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from consensus.model.app_spec import RELEASE_LABEL, STACK_LABEL, AppSpec
-from consensus.model.mounts import ScratchMount, VolumeMount, mount_paths, normal
+from consensus.model.mounts import ScratchMount, VolumeMount, mount_paths, normalize_path
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Task
 
@@ -120,18 +120,18 @@ def anonymous_paths(spec: AppSpec, name: str, image_paths: Iterable[str] = ()) -
 
 def container_paths(spec: AppSpec, container: AppSpec | SideContainer, image_paths: Iterable[str] = ()) -> list[str]:
     """Like `anonymous_paths`, for a container of ``upgraded(spec)``. Use this when looping over all containers."""
-    paths = set(map(normal, container.anonymous_volumes))
+    paths = set(map(normalize_path, container.anonymous_volumes))
     if keeps_image_volumes(spec):
-        taken = {normal(path) for _, path in mount_paths(container)}
-        taken |= {normal(mount.path("secret")) for mount in container.secrets if mount.env is None}
-        taken |= {normal(mount.path("config")) for mount in container.configs if mount.env is None}
-        paths |= set(map(normal, image_paths)) - taken - {"/"}
+        taken = {normalize_path(path) for _, path in mount_paths(container)}
+        taken |= {normalize_path(mount.path("secret")) for mount in container.secrets if mount.env is None}
+        taken |= {normalize_path(mount.path("config")) for mount in container.configs if mount.env is None}
+        paths |= set(map(normalize_path, image_paths)) - taken - {"/"}
     return sorted(paths)
 
 
 def with_mounts(spec: AppSpec, mounts: Sequence[AnonymousMount]) -> AppSpec:
     """Return `spec` with `mounts` added to the volumes of its containers."""
-    return mounted(spec, "", mounts).with_sides(lambda side: mounted(side, side.name, mounts))
+    return mounted(spec, "", mounts).map_side_containers(lambda side: mounted(side, side.name, mounts))
 
 
 def mounted(container: C, name: str, mounts: Sequence[AnonymousMount]) -> C:
@@ -142,11 +142,11 @@ def mounted(container: C, name: str, mounts: Sequence[AnonymousMount]) -> C:
     return replace(
         container,
         volumes=[
-            *(mount for mount in container.volumes if normal(mount.mount_path) not in own),
+            *(mount for mount in container.volumes if normalize_path(mount.mount_path) not in own),
             *(VolumeMount(volume, path, shared=False) for path, volume in own.items()),
         ],
-        anonymous_volumes=[path for path in container.anonymous_volumes if normal(path) not in own],
-        scratch=[mount for mount in container.scratch if normal(mount.mount_path) not in own],
+        anonymous_volumes=[path for path in container.anonymous_volumes if normalize_path(path) not in own],
+        scratch=[mount for mount in container.scratch if normalize_path(mount.mount_path) not in own],
     )
 
 
@@ -160,7 +160,7 @@ def upgraded(spec: AppSpec) -> AppSpec:
         return replace(spec, image_volumes="discard")
     if STACK_LABEL not in spec.labels:
         return spec
-    return _upgraded(spec).with_sides(_upgraded)
+    return _upgraded(spec).map_side_containers(_upgraded)
 
 
 def _upgraded(container: C) -> C:
@@ -176,7 +176,7 @@ def _upgraded(container: C) -> C:
 
 def downgraded(spec: AppSpec) -> AppSpec:
     """Convert the spec of a stack service or pod to the format that a cluster below feature level 4 can store."""
-    return _downgraded(replace(spec, image_volumes="keep")).with_sides(_downgraded)
+    return _downgraded(replace(spec, image_volumes="keep")).map_side_containers(_downgraded)
 
 
 def _downgraded(container: C) -> C:

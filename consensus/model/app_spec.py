@@ -18,9 +18,9 @@ from consensus.model.image_update import ImageUpdates
 from consensus.model.namespace import Name, Reference, short
 from consensus.model.node import HostPort
 from consensus.model.published_port import PublishedPort, PublishMode, canonical, check_host_address
-from consensus.model.quantity import Duration, duration_problems, duration_s, unreadable
+from consensus.model.quantity import Duration, duration_problems, duration_s, parse_problems
 from consensus.model.restart import RestartPolicy
-from consensus.model.strategy import ONE_TEST, ABTesting, Amount, Strategy, amount
+from consensus.model.strategy import AB_TEST_IN_SPEC_MESSAGE, ABTesting, Amount, Strategy, resolve_replica_count
 from consensus.model.workload import PortNumber, WorkloadSpec
 
 MAX_REPLICAS = 100_000
@@ -212,7 +212,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return replace(self, replicas=replicas if self.autoscale is None else self.autoscale.within(replicas))
 
     @property
-    def most_replicas(self) -> int:
+    def max_replicas(self) -> int:
         """The highest replica count that the app can reach without a change to its spec."""
         return self.replicas if self.autoscale is None else max(self.replicas, self.autoscale.max)
 
@@ -228,11 +228,11 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return duration_s(self.drain_timeout)
 
     @property
-    def least_available(self) -> int:
+    def min_available_count(self) -> int:
         """The number of replicas that is temporarily sufficient, according to `min_available`."""
         if self.min_available is None:
             return self.replicas
-        return min(self.replicas, amount(self.min_available, self.replicas, up=True))
+        return min(self.replicas, resolve_replica_count(self.min_available, self.replicas, up=True))
 
     @property
     def reschedule_after_s(self) -> float:
@@ -335,11 +335,11 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def problems(self) -> Iterator[tuple[str, str]]:
         yield from super().problems()
         if self.drain_timeout is not None:
-            yield from unreadable("drain_timeout", duration_s, self.drain_timeout)
+            yield from parse_problems("drain_timeout", duration_s, self.drain_timeout)
         if self.update_strategy is not None:
             yield from ((f"update_strategy.{name}", text) for name, text in self.update_strategy.problems())
             if isinstance(self.update_strategy, ABTesting):
-                yield "update_strategy", f"expected another than ab-testing: {ONE_TEST}"
+                yield "update_strategy", f"expected another than ab-testing: {AB_TEST_IN_SPEC_MESSAGE}"
         yield from duration_problems(self, ("reschedule_after",))
         if self.is_global:
             yield from self._not_global()
@@ -351,8 +351,8 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 yield "image_updates", "expected none without resolve_image: the app would have no digest to compare"
         yield from dependency_problems(self.name, self.depends_on)
         yield from self._database_problems()
-        if self.most_replicas > 1:
-            problem = f"expected true or nothing: up to {self.most_replicas} replicas write it"
+        if self.max_replicas > 1:
+            problem = f"expected true or nothing: up to {self.max_replicas} replicas write it"
             for i, mount in enumerate(self.volumes):
                 if mount.shared is False and not (mount.read_only or mount.per_replica):
                     yield f"volumes[{i}].shared", problem
@@ -360,7 +360,9 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 if bind.shared is False and not bind.read_only:
                     yield f"binds[{i}].shared", problem
         if self.min_available is not None:
-            yield from unreadable("min_available", lambda given: amount(given, 1, up=True), self.min_available)
+            yield from parse_problems(
+                "min_available", lambda given: resolve_replica_count(given, 1, up=True), self.min_available
+            )
         yield from ((f"restart.{name}", text) for name, text in self.restart.problems())
         yield from self.check_problems(has_tcp_port=self.first_tcp_port is not None, port_names=self.tcp_port_names)
         yield from self._port_problems()
@@ -377,7 +379,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if self.database is None:
             if self.without_copy != "continue" and not self.has_durable_routes:
                 yield "without_copy", "expected only together with database, or a route with durable_responses"
-        elif self.is_global or self.most_replicas > 1:
+        elif self.is_global or self.max_replicas > 1:
             yield "database", "expected an app with one replica: copies of its volume take the place of further servers"
 
     def _virtual_service_problems(self) -> Iterator[tuple[str, str]]:

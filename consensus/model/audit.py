@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-REMEMBERED = 10_000
+MAX_AUDIT_RECORDS = 10_000
 """The number of audit records that are kept. They take about 3 MB of the state."""
 AUDIT_EXPORT = "audit"
 

@@ -16,7 +16,7 @@ from consensus.model.urls import url_problems
 _ENDPOINT = re.compile(r"(?i:https?)://[^/?#@]+/?")
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]")
 _MAX_PREFIX = 512
-LEAST_KEPT = 3
+MIN_KEPT = 3
 """The minimum number of backups kept despite `Retention.age`, in case it is mistyped or a clock is wrong."""
 _Script = Annotated[str, Meta(max_length=16_384)]
 
@@ -131,7 +131,7 @@ class DumpApproval(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The access that a dump's commands are allowed, based on the permissions of the user who wrote them.
 
     Attributes:
-        powers: the app's host access at that time (`list_powers`), if the user had permission to manage nodes.
+        powers: the app's host access at that time (`list_node_privileges`), if the user had permission to manage nodes.
         confined: whether the user could run commands only in some namespaces. Such commands may not run on every node
             that uses the process engine, which does not isolate them.
     """

@@ -8,7 +8,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.path_patterns import PathPatterns, PatternError
 
 HostPathChoices = Annotated[tuple[Annotated[str, Meta(min_length=1, max_length=1024)], ...], Meta(max_length=100)]
@@ -22,7 +22,7 @@ _SYSTEM_DIRECTORIES = ("/", "/bin", "/boot", "/etc", "/lib", "/lib64", "/sbin", 
 def split_choice(text: str) -> tuple[str, str]:
     """Split ``[NODE:]/PATH`` into (node, normalized path). The node is "" if none is given."""
     node, _, path = ("", "", text) if text.startswith("/") else text.partition(":")
-    return node, normal(path) if path.startswith("/") else ""
+    return node, normalize_path(path) if path.startswith("/") else ""
 
 
 def is_within(path: str, directory: str) -> bool:
@@ -70,6 +70,8 @@ def _translate(pattern: str) -> str:
     As in restic, and unlike in ``.dockerignore``, only a leading slash anchors an exclusion pattern to the root.
     """
     path = pattern.removeprefix("!")
-    if normal(path) == "/" or path != path.strip() or ".." in path.split("/") or not path.isprintable():
+    if normalize_path(path) == "/" or path != path.strip() or ".." in path.split("/") or not path.isprintable():
         raise PatternError(f"expected a pattern such as *.log or /cache, got {pattern[:80]!r}")
-    return "!" * pattern.startswith("!") + (normal(path) if path.startswith("/") else f"**{normal(path)}")
+    return "!" * pattern.startswith("!") + (
+        normalize_path(path) if path.startswith("/") else f"**{normalize_path(path)}"
+    )

@@ -56,7 +56,7 @@ class IssuedCertificate(Struct, frozen=True, kw_only=True):
     issuer: str
     remark: str = ""
 
-    def is_early(self, now_s: float) -> bool:
+    def is_not_yet_valid(self, now_s: float) -> bool:
         """Return whether the certificate is not yet valid, so that clients reject it.
 
         This happens if the issuer's clock was ahead.

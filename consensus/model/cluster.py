@@ -54,8 +54,8 @@ class CaRotation(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The identity and secrets of the cluster. Times are Unix time.
 
-    `*_sealed` values are NaCl boxes, encrypted with the member key. That key is on the disk of each member, and never
-    in the replicated state.
+    `*_encrypt_value` values are NaCl boxes, encrypted with the member key. That key is on the disk of each member, and
+    never in the replicated state.
 
     Attributes:
         epoch: changes when the cluster is restored from a backup, so that older event IDs can be recognised.

@@ -77,7 +77,7 @@ def image_id(namespace: str, image: str) -> str:
     return f"{namespace}/{tagged(image)}"
 
 
-def found_version(images: Iterator[ClusterImage], image: str) -> ImageVersion | None:
+def find_image_version(images: Iterator[ClusterImage], image: str) -> ImageVersion | None:
     """Find the version that matches the repository and digest of `image`.
 
     All `images` must be from one namespace.

@@ -23,7 +23,7 @@ from consensus.model.container_values import (
 from consensus.model.devices import GpuCount, Vendor, is_cdi_name
 from consensus.model.health_check import HealthCheck, LifecycleAction
 from consensus.model.mounts import AbsolutePath, BindMount, DataDirectory, DataMount, Id, ScratchMount
-from consensus.model.quantity import Memory, memory_bytes, unreadable
+from consensus.model.quantity import Memory, memory_bytes, parse_problems
 from consensus.model.resources import Resources
 
 ReplicaFact = Literal["id", "name", "app", "namespace", "slot", "address", "node", "node_address"]
@@ -52,7 +52,7 @@ class LogRotation(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
     max_files: Annotated[int, Meta(ge=1, le=1000)] = 3
 
 
-_HIGHEST = 2**63 - 1
+_MAX_ULIMIT = 2**63 - 1
 CHECKS = ("health_check", "startup_check", "readiness_check", "post_start", "pre_stop")
 """The names of the fields that hold health checks and lifecycle actions."""
 
@@ -150,27 +150,27 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
         if self.gpu_vendor is not None and self.gpus is None:
             yield "gpu_vendor", "expected none without `gpus`"
         if self.user is not None:
-            yield from unreadable("user", user, self.user)
+            yield from parse_problems("user", user, self.user)
         if "\0" in (self.working_dir or ""):
             yield "working_dir", f"expected a path without zero bytes, got {self.working_dir!r}"
         for name, value in self.ulimits.items():
-            yield from unreadable("ulimits", ulimit_name, name)
+            yield from parse_problems("ulimits", ulimit_name, name)
             numbers = (value,) if isinstance(value, int) else (value.soft, value.hard)
-            if max(numbers) > _HIGHEST:
-                yield f"ulimits.{name}", f"expected {_HIGHEST} at most, or -1 for unlimited"
+            if max(numbers) > _MAX_ULIMIT:
+                yield f"ulimits.{name}", f"expected {_MAX_ULIMIT} at most, or -1 for unlimited"
             elif isinstance(value, int) and value < -1:
                 yield f"ulimits.{name}", f"expected a number, or -1 for unlimited, got {value}"
             elif isinstance(value, Ulimit) and _exceeds(value.soft, value.hard):
                 yield f"ulimits.{name}.soft", f"expected at most the hard limit {value.hard}, got {value.soft}"
         if self.shm_size is not None:
-            yield from _no_size("shm_size", self.shm_size)
+            yield from _size_problems("shm_size", self.shm_size)
         if self.memswap_limit is not None:
             yield from self._swap_problems(self.memswap_limit)
-        yield from _no_size("logging.max_size", self.logging.max_size)
+        yield from _size_problems("logging.max_size", self.logging.max_size)
         yield from env_problems("env_fields", self.env_fields)
 
     def _swap_problems(self, size: Memory) -> Iterator[tuple[str, str]]:
-        problems = list(_no_size("memswap_limit", size))
+        problems = list(_size_problems("memswap_limit", size))
         yield from problems
         limit = getattr(self, "resources", Resources()).memory_limit
         if not problems and (limit is None or memory_bytes(size) < memory_bytes(limit)):
@@ -211,7 +211,7 @@ def _exceeds(soft: int, hard: int) -> bool:
     return hard != -1 and (soft == -1 or soft > hard)
 
 
-def _no_size(path: str, value: Memory) -> Iterator[tuple[str, str]]:
+def _size_problems(path: str, value: Memory) -> Iterator[tuple[str, str]]:
     try:
         if memory_bytes(value) == 0:
             yield path, "expected more than 0"

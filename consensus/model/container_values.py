@@ -12,7 +12,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import Struct
 
-from consensus.model.quantity import unreadable
+from consensus.model.quantity import parse_problems
 from consensus.model.urls import parse_address
 
 ALL = "ALL"
@@ -160,4 +160,4 @@ def _address(text: str, expected: str) -> str:
 def unreadable_items(path: str, parse: Callable[[Any], object], values: Iterable[object]) -> Iterator[tuple[str, str]]:
     """Yield an error at ``path[i]`` for each of the `values` that `parse` rejects."""
     for i, value in enumerate(values):
-        yield from unreadable(f"{path}[{i}]", parse, value)
+        yield from parse_problems(f"{path}[{i}]", parse, value)

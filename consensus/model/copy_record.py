@@ -20,11 +20,11 @@ from typing import Literal
 
 from msgspec import Struct
 
-from consensus.model.namespace import word
+from consensus.model.namespace import flatten_reference
 
-_LONGEST_STEM = 110
+_MAX_STEM_LENGTH = 110
 """The maximum length of a name without its hash suffix. The process engine allows 128 characters in all."""
-_POOLED = "hivemind_pool-"
+_POOLED_PREFIX = "hivemind_pool-"
 """The name prefix of copies in a storage pool. All other names begin with ``hivemind-``."""
 
 KeptReason = Literal["replaced", "deleted", "moved", "failed_over", "unknown", "former_node", "former_cluster", "newer"]
@@ -45,7 +45,7 @@ def legacy_name(cluster_id: str, node_id: str, volume: str) -> str:
 
     These names can collide: node `a-b` with volume `c` gets the same name as node `a` with volume `b-c`.
     """
-    return f"hivemind-{cluster_id[:12]}-{node_id}-{word(volume)}"
+    return f"hivemind-{cluster_id[:12]}-{node_id}-{flatten_reference(volume)}"
 
 
 def unique_name(cluster_id: str, node_id: str, volume: str, seed: str, *, pooled: bool = False) -> str:
@@ -53,13 +53,13 @@ def unique_name(cluster_id: str, node_id: str, volume: str, seed: str, *, pooled
     digest = hashlib.sha256("\0".join((cluster_id, node_id, volume, seed)).encode()).hexdigest()[:16]
     stem = legacy_name(cluster_id, node_id, volume)
     if pooled:
-        stem = _POOLED + stem.removeprefix("hivemind-")
-    return f"{stem[:_LONGEST_STEM]}-{digest}"
+        stem = _POOLED_PREFIX + stem.removeprefix("hivemind-")
+    return f"{stem[:_MAX_STEM_LENGTH]}-{digest}"
 
 
 def is_pooled(engine_name: str) -> bool:
     """Whether the copy with this name is in its node's storage pool."""
-    return engine_name.startswith(_POOLED)
+    return engine_name.startswith(_POOLED_PREFIX)
 
 
 def live_id(volume: str, node_id: str) -> str:

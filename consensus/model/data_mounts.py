@@ -7,7 +7,7 @@ from itertools import pairwise
 from posixpath import normpath
 
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.mounts import DataKind, DataMount, normal
+from consensus.model.mounts import DataKind, DataMount, normalize_path
 
 SIGNALS = frozenset(
     f"SIG{name}"
@@ -56,7 +56,7 @@ def data_problems(
             paths[path] = files[path] = field
     for i, directory in enumerate(settings.data_directories):
         for j, name in enumerate(directory.empty):
-            field, path = f"data_directories[{i}].empty[{j}]", f"{normal(directory.mount_path)}/{name}"
+            field, path = f"data_directories[{i}].empty[{j}]", f"{normalize_path(directory.mount_path)}/{name}"
             # Represent a directory by a dummy file inside it, so that a file at or above its path conflicts.
             files.setdefault(f"{path}." if name.endswith("/") else path, field)
     yield from _nested_files(files)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import posixpath
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.side_container import SideContainer
 
 _POSTGRES = ("/var/lib/postgresql", "/var/lib/postgresql/data")
@@ -45,8 +45,11 @@ def find_misplaced_mount(container: AppSpec | SideContainer, path: str) -> tuple
 
 
 def list_mounts(container: AppSpec | SideContainer) -> list[tuple[str, str]]:
-    volumes = [(normal(each.mount_path), each.name) for each in container.volumes if not each.read_only]
-    return [*volumes, *((normal(each.mount_path), each.host_path) for each in container.binds if not each.read_only)]
+    volumes = [(normalize_path(each.mount_path), each.name) for each in container.volumes if not each.read_only]
+    return [
+        *volumes,
+        *((normalize_path(each.mount_path), each.host_path) for each in container.binds if not each.read_only),
+    ]
 
 
 def list_words(container: AppSpec | SideContainer) -> list[str]:
@@ -54,4 +57,4 @@ def list_words(container: AppSpec | SideContainer) -> list[str]:
 
 
 def is_within(path: str, folder: str) -> bool:
-    return f"{normal(path)}/".startswith(f"{folder.rstrip('/')}/")
+    return f"{normalize_path(path)}/".startswith(f"{folder.rstrip('/')}/")

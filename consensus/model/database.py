@@ -26,7 +26,7 @@ POSTGRES_IMAGES = re.compile(
     r"postgres(ql)?|postgis|pgvector|pgvecto-rs|pgrouting|timescaledb(-ha)?|paradedb|vchord-postgres"
 )
 """Matches the last path component of PostgreSQL server images. Exporters and poolers have longer names."""
-OLDEST_MAJOR = 14
+MIN_POSTGRES_MAJOR = 14
 ARCHIVE_PERIOD_S = 30.0
 """How often new commits are archived. A shorter period creates more objects, which a restore must all list."""
 _NUMBERED_BY_SERVER = ("postgres", "postgis")

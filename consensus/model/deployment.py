@@ -173,7 +173,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def total_steps(self) -> int:
-        return self.steps or steps_of(self.strategy, self.previous_replicas)
+        return self.steps or count_steps(self.strategy, self.previous_replicas)
 
     @property
     def new_revision(self) -> int:
@@ -181,7 +181,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.new_revisions[0]
 
 
-def steps_of(strategy: Strategy, replicas: int) -> int:
+def count_steps(strategy: Strategy, replicas: int) -> int:
     """Return the number of steps that `strategy` takes to replace `replicas` replicas."""
     match strategy:
         case RollingUpdate():

@@ -16,9 +16,9 @@ from msgspec import Meta, Struct
 
 ALL: Final = "all"
 NVIDIA = "nvidia.com"
-MOST_DEVICES = 1024
+MAX_DEVICES = 1024
 """The maximum number of device names on one node."""
-GpuCount = Annotated[int, Meta(ge=1, le=MOST_DEVICES)] | Literal["all"]
+GpuCount = Annotated[int, Meta(ge=1, le=MAX_DEVICES)] | Literal["all"]
 Vendor = Annotated[str, Meta(pattern=r"^[a-z]([a-z0-9._-]*[a-z0-9])?\.[a-z]+$", max_length=253)]
 Offer = Mapping[str, Sequence[str]]
 """The devices that a node offers: maps each CDI name to its individual devices (units)."""

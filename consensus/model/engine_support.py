@@ -29,7 +29,7 @@ def process_lacks(spec: WorkloadSpec) -> tuple[str, ...]:
     return tuple(_lacking(spec)) if _needs_image(spec) or any(_possibly_lacking(spec)) else ()
 
 
-def process_ignores(spec: WorkloadSpec) -> tuple[str, ...]:
+def list_ignored_by_process_engine(spec: WorkloadSpec) -> tuple[str, ...]:
     """Return the fields set in `spec` that the process engine ignores, while still running the containers."""
     return tuple(_without_effect(spec))
 

@@ -19,7 +19,7 @@ MAX_BYTES = 16 * 1024 * 1024
 
 This is four times the largest request. Kubernetes stores no object above 1.5 MiB.
 """
-MAX_ANSWER_BYTES = 32 * 1024 * 1024
+MAX_RESPONSE_BYTES = 32 * 1024 * 1024
 """The maximum response size for requests that combine many queries: batches and GraphQL."""
 MAX_VALUES = 1_000_000
 MAX_REQUEST_BYTES = 6 * MAX_BYTES

@@ -9,7 +9,7 @@ import enum
 
 from msgspec import Struct
 
-MOST_RESTARTS = 8
+MAX_RESTARTS = 8
 """The number of restarts after which a container is considered to have failed.
 
 With the default backoff, the program has then been failing for half a minute. This leaves time for programs that fail

@@ -25,7 +25,7 @@ TRUST_LABEL = "hivemind.trusts"
 The value has the form ``shop+blog``, or ``*`` for all namespaces.
 """
 
-_HARMLESS = frozenset((
+_DEFAULT_CAPABILITIES = frozenset((
     "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "SETFCAP",
     "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
 ))  # fmt: skip
@@ -57,7 +57,7 @@ def _of_container(container: ContainerSettings) -> Iterator[tuple[str, Any]]:
 
 def added_capabilities(names: Iterable[str]) -> list[str]:
     """The capabilities among `names` that containers do not have by default."""
-    return sorted({capability(name) for name in names} - _HARMLESS)
+    return sorted({capability(name) for name in names} - _DEFAULT_CAPABILITIES)
 
 
 def loosening_options(options: Iterable[str]) -> list[str]:

@@ -14,7 +14,7 @@ from msgspec.structs import force_setattr, replace
 from consensus.model.forward_auth import ForwardAuth
 from consensus.model.health_check import ProbePort
 from consensus.model.namespace import Reference
-from consensus.model.quantity import Duration, Memory, duration_problems, duration_s, memory_bytes, unreadable
+from consensus.model.quantity import Duration, Memory, duration_problems, duration_s, memory_bytes, parse_problems
 from consensus.model.rate_limit import RateLimit
 from consensus.model.route_headers import Cors, RouteHeaders
 from consensus.model.route_login import RouteLogin
@@ -24,12 +24,12 @@ from consensus.model.urls import range_problems
 AUTO = "auto"
 OFF = "off"
 WILDCARD = "*."
-LONGEST_TIMEOUT_S = (2**31 - 1) // 1000
+MAX_TIMEOUT_S = (2**31 - 1) // 1000
 """HAProxy stores timeouts as a 31-bit number of milliseconds."""
 NO_TIMEOUT = "24d"
 """The `timeout` for routes imported from a configuration that has no time limit."""
 _DEFAULT_HOLD = "60s"
-_LONGEST_HOLD_S = 3600
+_MAX_HOLD_S = 3600
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _DOMAIN = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*")
 _PATH = re.compile(r"/([A-Za-z0-9._~!$&'()*+,;=:@/-]|%[0-9A-Fa-f]{2})*")
@@ -40,7 +40,7 @@ _QUERY = re.compile(rf"(\?{_QUERY_TEXT})?(#{_QUERY_TEXT})?")
 _SHORT_FORM = re.compile(r"(?:(https?)://)?([^/=:\s]+)(/[^\s]*?)?(?:=([a-z0-9-]+))?")
 MAX_PATTERNS = 16
 """The maximum number of rewrites per route. The same limit applies to redirects."""
-_OF_REPLICAS = (
+_PROXY_ONLY_FIELDS = (
     "durable_responses",
     "port",
     "scheme",
@@ -68,7 +68,7 @@ class Redirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, om
     status: int = 308
     keep_path: bool = True
 
-    def of_path(self, path: str) -> Redirect:
+    def for_exact_path(self, path: str) -> Redirect:
         """Return the redirect for an `exact` route at `path`, with `path` appended to `to` if `keep_path` is set.
 
         Otherwise an exact route would not append the request's path to a target that already has a path.
@@ -206,17 +206,17 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
-        yield from unreadable("domain", valid_domain, self.domain)
+        yield from parse_problems("domain", valid_domain, self.domain)
         yield from self.path_problems()
-        yield from unreadable("max_body", lambda _: self.max_body_bytes, self.max_body)
+        yield from parse_problems("max_body", lambda _: self.max_body_bytes, self.max_body)
         unread = list(duration_problems(self, ("timeout",), positive=("timeout",)))
         yield from unread
-        if not unread and self.timeout_s > LONGEST_TIMEOUT_S:
-            yield "timeout", f"expected at most {LONGEST_TIMEOUT_S}s, which is nearly 25 days, got {self.timeout}"
-        unread = list(unreadable("hold_timeout", duration_s, self.hold_timeout))
+        if not unread and self.timeout_s > MAX_TIMEOUT_S:
+            yield "timeout", f"expected at most {MAX_TIMEOUT_S}s, which is nearly 25 days, got {self.timeout}"
+        unread = list(parse_problems("hold_timeout", duration_s, self.hold_timeout))
         yield from unread
-        if not unread and self.hold_timeout_s > _LONGEST_HOLD_S:
-            yield "hold_timeout", f"expected at most {_LONGEST_HOLD_S}s, got {self.hold_timeout}"
+        if not unread and self.hold_timeout_s > _MAX_HOLD_S:
+            yield "hold_timeout", f"expected at most {_MAX_HOLD_S}s, got {self.hold_timeout}"
         for i, each in enumerate(self.allow_from):
             yield from range_problems(f"allow_from[{i}]", each, strict=False)
         if self.redirection is not None:
@@ -226,7 +226,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         elif self.strip_prefix and not f"{self.path}/".startswith(f"{self.strip_prefix}/"):
             yield "strip_prefix", f"expected the first segments of {self.path}, got {self.strip_prefix!r}"
         if self.hsts is not None:
-            yield from unreadable("hsts", duration_s, self.hsts)
+            yield from parse_problems("hsts", duration_s, self.hsts)
         if self.probe not in ("", OFF) and not (_PATH.fullmatch(self.probe) and self.has(self.probe)):
             example = self.path if self.exact else f"{self.path.rstrip('/')}/health"
             yield "probe", f"expected off, or a path of this route such as {example}, got {self.probe!r}"
@@ -270,7 +270,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         if redirect.status not in REDIRECT_STATUSES:
             yield "redirect.status", f"expected 301, 302, 303, 307 or 308, got {redirect.status}"
         default = HttpRoute(domain=self.domain)
-        for name in _OF_REPLICAS:
+        for name in _PROXY_ONLY_FIELDS:
             if getattr(self, name) != getattr(default, name):
                 yield name, "expected none with redirect: no replica gets the requests"
 
@@ -299,7 +299,7 @@ def valid_domain(text: str) -> str:
     return text
 
 
-def route_fields(text: str) -> dict[str, Any]:
+def parse_route_shorthand(text: str) -> dict[str, Any]:
     """Parse the shorthand ``[http://]DOMAIN[/PATH][=PORT]`` into the fields of a route.
 
     PORT is the number or name of a container port. Raises ValueError if the syntax is invalid.
@@ -349,7 +349,7 @@ def route_problems(routes: Sequence[HttpRoute], ports: Set[int], names: Mapping[
         if (
             not found
             and route.redirection is not None
-            and _leads_back(route, route.redirection, by_domain[route.domain])
+            and _is_redirect_loop(route, route.redirection, by_domain[route.domain])
         ):
             address = route.redirection.to
             yield f"routes[{i}].redirect", f"expected another address: {address} is led here again"
@@ -357,7 +357,7 @@ def route_problems(routes: Sequence[HttpRoute], ports: Set[int], names: Mapping[
             yield f"routes[{i}].port", problem
 
 
-def _leads_back(route: HttpRoute, redirect: Redirect, routes: Sequence[HttpRoute]) -> bool:
+def _is_redirect_loop(route: HttpRoute, redirect: Redirect, routes: Sequence[HttpRoute]) -> bool:
     """Return whether `route` redirects clients to itself, considering only the app's `routes` for that domain."""
     target = urlsplit(redirect.to)
     if target.netloc.lower() != route.domain or (target.scheme == "https" and route.tls == OFF):

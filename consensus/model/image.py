@@ -26,7 +26,7 @@ class ImageFound(Struct, frozen=True):
     architectures: list[str]
 
 
-class NamesImage(Protocol):
+class HasImage(Protocol):
     """Any spec that has an image name and, once the name is resolved, a digest."""
 
     @property
@@ -37,10 +37,10 @@ class NamesImage(Protocol):
     def image_architectures(self) -> list[str]: ...
 
 
-N = TypeVar("N", bound=NamesImage)
+N = TypeVar("N", bound=HasImage)
 
 
-def lacks_digest(one: NamesImage) -> bool:
+def lacks_digest(one: HasImage) -> bool:
     """Return whether the spec has an image whose digest is not yet known."""
     return one.image is not None and not one.image_digest and not digest_in(one.image)
 
@@ -57,7 +57,7 @@ def with_digest(one: N, resolved: Mapping[str, ImageFound]) -> N:
     return replace(one, image_digest=image.digest, image_architectures=image.architectures)  # type: ignore[type-var]
 
 
-def image_fields(one: NamesImage) -> dict[str, Any]:
+def image_fields(one: HasImage) -> dict[str, Any]:
     """Return the spec's image name, digest and architectures, which must always be copied together."""
     names = ("image", "image_digest", "image_architectures")
     return {name: getattr(one, name) for name in names}
@@ -101,7 +101,7 @@ def repository(image: str) -> str:
     return f"{host}/{path}"
 
 
-def digest_problems(one: NamesImage) -> Iterator[tuple[str, str]]:
+def digest_problems(one: HasImage) -> Iterator[tuple[str, str]]:
     """Yield (field, message) for each error in the spec's image digest and architectures."""
     for name in ("image_digest", "image_architectures"):
         if getattr(one, name) and one.image is None:

@@ -18,7 +18,7 @@ from consensus.model.workload import WorkloadSpec
 C = TypeVar("C", bound=AppSpec | SideContainer)
 
 
-def map_tags(spec: WorkloadSpec) -> dict[str, ImageFound]:
+def digests_by_image(spec: WorkloadSpec) -> dict[str, ImageFound]:
     """Return the digest and architectures of each container image in `spec`, by image name.
 
     The digest is "" for an image that is not pinned.
@@ -39,17 +39,17 @@ def replace_digests(spec: AppSpec, found: Mapping[str, ImageFound]) -> AppSpec:
             return container
         return replace(container, image_digest=new.digest, image_architectures=new.architectures)
 
-    return renew(spec).with_sides(renew)
+    return renew(spec).map_side_containers(renew)
 
 
 def images_without_digest(strategy: Strategy | None) -> list[str]:
     """Return the names of the strategy's images whose digests are not yet known."""
-    return [one.image for one in _named(strategy) if one.image is not None and lacks_digest(one)]
+    return [one.image for one in _list_variants_and_hooks(strategy) if one.image is not None and lacks_digest(one)]
 
 
 def named_images(strategy: Strategy | None) -> list[str]:
     """Return the images of the strategy's variants and hooks, pinned to digests where known."""
-    return [pinned(one.image, one.image_digest) for one in _named(strategy) if one.image is not None]
+    return [pinned(one.image, one.image_digest) for one in _list_variants_and_hooks(strategy) if one.image is not None]
 
 
 def images_of(spec: AppSpec | JobSpec) -> Iterator[str]:
@@ -61,7 +61,7 @@ def images_of(spec: AppSpec | JobSpec) -> Iterator[str]:
         yield from named_images(spec.update_strategy)
 
 
-def _named(strategy: Strategy | None) -> list[Variant | Hook]:
+def _list_variants_and_hooks(strategy: Strategy | None) -> list[Variant | Hook]:
     named: list[Variant | Hook] = list(strategy.variants) if isinstance(strategy, ABTesting) else []
     if strategy is not None and strategy.hooks is not None:
         named += _hooks(strategy.hooks).values()

@@ -15,8 +15,8 @@ from consensus.model.image import known_digest, repository
 
 LOCAL = "local"
 """The placeholder registry name for images that were built or loaded on a node."""
-_EXAMPLES = 5
-_SAME_REGISTRY = {"index.docker.io": "docker.io", "registry-1.docker.io": "docker.io"}
+_MAX_EXAMPLES = 5
+_REGISTRY_ALIASES = {"index.docker.io": "docker.io", "registry-1.docker.io": "docker.io"}
 
 
 class Severity(enum.IntEnum):
@@ -122,7 +122,7 @@ class ImageScan(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 def summarize_unidentified(names: Sequence[str], *, looked_up: bool) -> UnidentifiedArchives | None:
     """Summarize unidentified Java archives as a count and a few examples. Return None if there are none."""
-    examples = [name[:100] for name in names[:_EXAMPLES]]
+    examples = [name[:100] for name in names[:_MAX_EXAMPLES]]
     return UnidentifiedArchives(count=len(names), examples=examples, looked_up=looked_up) if names else None
 
 
@@ -146,7 +146,7 @@ def registry_of(image: str, digest: str = "") -> str:
     if known_digest(image, digest) is None:
         return LOCAL
     host = repository(image).partition("/")[0]
-    return _SAME_REGISTRY.get(host, host)
+    return _REGISTRY_ALIASES.get(host, host)
 
 
 def findings_of(vulnerabilities: Iterable[Vulnerability]) -> list[Finding]:

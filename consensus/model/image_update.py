@@ -10,7 +10,7 @@ from msgspec import Struct
 from consensus.model.image import ImageFound
 from consensus.model.quantity import Duration, duration_problems, duration_s
 
-LEAST_INTERVAL_S = 10.0
+MIN_INTERVAL_S = 10.0
 
 
 class ImageUpdates(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -28,8 +28,8 @@ class ImageUpdates(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
         unreadable = list(duration_problems(self, ("interval",), positive=("interval",)))
         yield from unreadable
-        if not unreadable and duration_s(self.interval) < LEAST_INTERVAL_S:
-            yield "interval", f"expected at least {LEAST_INTERVAL_S:g}s, got {self.interval}"
+        if not unreadable and duration_s(self.interval) < MIN_INTERVAL_S:
+            yield "interval", f"expected at least {MIN_INTERVAL_S:g}s, got {self.interval}"
 
 
 def expand_image_updates(value: object) -> object:

@@ -9,7 +9,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from consensus.model.namespace import Name
-from consensus.model.quantity import Duration, duration_s, unreadable
+from consensus.model.quantity import Duration, duration_s, parse_problems
 from consensus.model.tenant import TenantRole
 from consensus.model.urls import url_problems
 
@@ -19,7 +19,7 @@ MAX_NAME_LENGTH = 30
 _LOOPBACK = re.compile(r"http://(localhost|127(\.[0-9]{1,3}){3}|\[::1\])(:[0-9]+)?(/|\Z)")
 _SCOPE = re.compile(r"[!#-\[\]-~]+")
 """The syntax of an OAuth scope (RFC 6749, section 3.3)."""
-_SHORTEST_LIFETIME_S, _LONGEST_LIFETIME_S = 60, 3650 * 86400
+_MIN_LIFETIME_S, _MAX_LIFETIME_S = 60, 3650 * 86400
 Text = Annotated[str, Meta(min_length=1, max_length=1000)]
 DEFAULT_SCOPES = ("profile", "email", "groups")
 
@@ -105,10 +105,10 @@ class LoginProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         for i, mapping in enumerate(self.mappings):
             if mapping.role != "viewer" and not mapping.tenant:
                 yield f"mappings[{i}].role", "expected only with a tenant; a group has its own roles"
-        for name, longest_s in (("session_lifetime", 86400), ("offline_lifetime", _LONGEST_LIFETIME_S)):
-            if wrong := list(unreadable(name, duration_s, getattr(self, name))):
+        for name, longest_s in (("session_lifetime", 86400), ("offline_lifetime", _MAX_LIFETIME_S)):
+            if wrong := list(parse_problems(name, duration_s, getattr(self, name))):
                 yield from wrong
-            elif not _SHORTEST_LIFETIME_S <= duration_s(getattr(self, name)) <= longest_s:
+            elif not _MIN_LIFETIME_S <= duration_s(getattr(self, name)) <= longest_s:
                 yield name, f"expected a duration from 1m to {longest_s // 86400}d"
 
 

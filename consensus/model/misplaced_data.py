@@ -45,7 +45,7 @@ class MisplacedDirectory(Struct, frozen=True, kw_only=True):
     is_postgres: bool
 
 
-def has_referring_directory(spec: AppSpec) -> bool:
+def has_secret_in_data_directory(spec: AppSpec) -> bool:
     """Return whether the data directory of the app or of a sidecar contains a secret reference."""
     return any(_list_directories(spec)) or any(any(_list_directories(side)) for side in spec.sidecars)
 
@@ -60,7 +60,7 @@ def find_misplaced(container: AppSpec | SideContainer, read: ReadSecret) -> Misp
         names = REFERENCE.findall(text)
         used = (each for each in container.secrets if each.env in names)
         path = expand(text, {each.env or "": read(each).decode(errors="replace") for each in used})
-        if not any(is_within(path, mount) for mount in mounts) and (original := _recover(text, mounts)):
+        if not any(is_within(path, mount) for mount in mounts) and (original := _infer_original_path(text, mounts)):
             return MisplacedDirectory(text=text, original=original, is_postgres=is_postgres)
     return None
 
@@ -86,7 +86,7 @@ def _list_directories(container: AppSpec | SideContainer) -> Iterator[tuple[str,
                 yield value, _OPTIONS[option]
 
 
-def _recover(text: str, mounts: list[str]) -> str:
+def _infer_original_path(text: str, mounts: list[str]) -> str:
     """Expand the references in the path `text` so that it lies inside a mount. Return "" if impossible.
 
     A path that begins with a reference would fit any mount, so the original location cannot be inferred from it.
@@ -94,12 +94,12 @@ def _recover(text: str, mounts: list[str]) -> str:
     parts = text.split("/")
     for count in range(len(parts), 1, -1) if text.startswith("/") else ():
         for mount in mounts:
-            if (values := _match(parts[:count], mount.split("/"))) is not None:
+            if (values := _infer_reference_values(parts[:count], mount.split("/"))) is not None:
                 return expand(text, values)
     return ""
 
 
-def _match(parts: list[str], names: list[str]) -> dict[str, str] | None:
+def _infer_reference_values(parts: list[str], names: list[str]) -> dict[str, str] | None:
     """Return the reference values that make the path components `parts` equal `names`, or None."""
     if len(parts) != len(names):
         return None

@@ -9,13 +9,13 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from consensus.model.namespace import Name, Reference, short
-from consensus.model.quantity import Memory, memory_bytes, unreadable
+from consensus.model.quantity import Memory, memory_bytes, parse_problems
 from consensus.model.volume_group import PolicyRequest
 
 AbsolutePath = Annotated[str, Meta(pattern=r"^/", max_length=4096)]
-_LONGEST_OF_REPLICAS = 56
+_MAX_PER_REPLICA_NAME_LENGTH = 56
 """The maximum name length of a per-replica volume, which leaves space for a suffix such as ``-100000``."""
-_WITHOUT_DATA = ("/dev/", "/proc/", "/run/", "/sys/", "/var/run/")
+_SYSTEM_PATHS = ("/dev/", "/proc/", "/run/", "/sys/", "/var/run/")
 Id = Annotated[int, Meta(ge=0, le=2**32 - 2)]
 """A numeric user or group id."""
 
@@ -56,7 +56,7 @@ class VolumeMount(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
         shared = False if self.shared is None else self.shared
         return replace(self, name=f"{self.name}-{slot}", shared=shared, per_replica=False, policy=None)
 
-    def may_mean(self, volume: str) -> bool:
+    def may_refer_to(self, volume: str) -> bool:
         """Return whether this mount can refer to `volume`, either directly or as a per-replica volume."""
         return self.name == volume or (self.per_replica and volume.startswith(f"{self.name}-"))
 
@@ -82,7 +82,7 @@ class BindMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
         False for the system directories with sockets, devices and kernel parameters, which are meant to be shared.
         """
-        return not normal(self.host_path).startswith(_WITHOUT_DATA)
+        return not normalize_path(self.host_path).startswith(_SYSTEM_PATHS)
 
 
 class ScratchMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -181,7 +181,7 @@ class DataDirectory(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     empty: list[Annotated[str, Meta(min_length=1, max_length=4096)]] = []
 
 
-class Mounting(Protocol):
+class HasMounts(Protocol):
     """The mount fields shared by a replica's main container and a `SideContainer`."""
 
     @property
@@ -200,7 +200,7 @@ class Mounting(Protocol):
     def data_directories(self) -> Sequence[DataDirectory]: ...
 
 
-def mount_paths(container: Mounting) -> Iterator[tuple[str, str]]:
+def mount_paths(container: HasMounts) -> Iterator[tuple[str, str]]:
     """Yield (field path, path in the container) for each of a container's mounts."""
     yield from ((f"volumes[{i}]", mount.mount_path) for i, mount in enumerate(container.volumes))
     yield from ((f"binds[{i}]", mount.mount_path) for i, mount in enumerate(container.binds))
@@ -209,15 +209,15 @@ def mount_paths(container: Mounting) -> Iterator[tuple[str, str]]:
     yield from ((f"data_directories[{i}]", each.mount_path) for i, each in enumerate(container.data_directories))
 
 
-def mount_problems(container: Mounting) -> Iterator[tuple[str, str]]:
+def mount_problems(container: HasMounts) -> Iterator[tuple[str, str]]:
     """Yield (field path, message) for each error in a container's mounts."""
     taken: set[str] = set()
     for where, path in mount_paths(container):
         field = where if where.startswith("anonymous_volumes") else f"{where}.mount_path"
         yield from _path_problems(field, path)
-        if normal(path) in taken:
+        if normalize_path(path) in taken:
             yield field, f"{path} is mounted twice"
-        taken.add(normal(path))
+        taken.add(normalize_path(path))
     for i, volume in enumerate(container.volumes):
         yield from _volume_problems(f"volumes[{i}]", volume)
     for i, bind in enumerate(container.binds):
@@ -228,7 +228,7 @@ def mount_problems(container: Mounting) -> Iterator[tuple[str, str]]:
                 yield f"data_directories[{i}].empty[{j}]", f"expected a relative path without '..', got {path!r}"
     for i, scratch in enumerate(container.scratch):
         if scratch.size is not None:
-            yield from unreadable(f"scratch[{i}].size", memory_bytes, scratch.size)
+            yield from parse_problems(f"scratch[{i}].size", memory_bytes, scratch.size)
             if not scratch.memory:
                 yield f"scratch[{i}].size", "expected memory: true, too: a directory on disk has no limit"
         if not scratch.memory or scratch.name is not None:
@@ -245,14 +245,14 @@ def _volume_problems(where: str, mount: VolumeMount) -> Iterator[tuple[str, str]
             yield f"{where}.policy", "expected per_replica: true, too: `volume update` changes other volumes"
         for field, message in mount.policy.problems():
             yield f"{where}.policy.{field}", message
-    if mount.per_replica and len(short(mount.name)) > _LONGEST_OF_REPLICAS:
+    if mount.per_replica and len(short(mount.name)) > _MAX_PER_REPLICA_NAME_LENGTH:
         yield (
             f"{where}.name",
-            f"expected {_LONGEST_OF_REPLICAS} characters at most with per_replica, got {mount.name!r}",
+            f"expected {_MAX_PER_REPLICA_NAME_LENGTH} characters at most with per_replica, got {mount.name!r}",
         )
 
 
-def sharing_problems(containers: Iterable[tuple[str, Mounting]]) -> Iterator[tuple[str, str]]:
+def sharing_problems(containers: Iterable[tuple[str, HasMounts]]) -> Iterator[tuple[str, str]]:
     """Yield an error for each shared scratch directory that a replica's containers configure differently.
 
     `containers` holds pairs of a field path prefix, such as ``sidecars[0].``, and a container.
@@ -270,7 +270,7 @@ def sharing_problems(containers: Iterable[tuple[str, Mounting]]) -> Iterator[tup
                 )
 
 
-def normal(path: str) -> str:
+def normalize_path(path: str) -> str:
     """Normalize an absolute path by removing empty and ``.`` components: ``/a//b/`` becomes ``/a/b``."""
     return "/" + "/".join(part for part in path.split("/") if part not in ("", "."))
 
@@ -278,5 +278,5 @@ def normal(path: str) -> str:
 def _path_problems(where: str, path: str, *, root: bool = False) -> Iterator[tuple[str, str]]:
     if ".." in path.split("/") or "\0" in path:
         yield where, f"expected an absolute path without '..', got {path!r}"
-    elif not root and normal(path) == "/":
+    elif not root and normalize_path(path) == "/":
         yield where, f"expected a path below /, got {path!r}"

@@ -16,8 +16,8 @@ from msgspec import Meta, Struct
 
 DEFAULT = "default"
 NAME_PATTERN = r"^[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?$"
-_LONGEST = 63
-Name = Annotated[str, Meta(pattern=NAME_PATTERN, max_length=_LONGEST)]
+_MAX_NAME_LENGTH = 63
+Name = Annotated[str, Meta(pattern=NAME_PATTERN, max_length=_MAX_NAME_LENGTH)]
 REFERENCE_PATTERN = r"^([a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?/)?[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?$"
 Reference = Annotated[str, Meta(pattern=REFERENCE_PATTERN, max_length=127)]
 """A bare name, or a name with its namespace: ``shop/web``."""
@@ -52,22 +52,22 @@ def name_from(text: str) -> str:
     If the text has to be changed, a hash is appended so that similar texts get different names.
     """
     name = re.sub(r"[^a-z0-9._-]", "-", text.lower()).strip("._-")
-    if name == text and len(name) <= _LONGEST:
+    if name == text and len(name) <= _MAX_NAME_LENGTH:
         return name
     # Imported here, because it loads OpenSSL, and all commands import this module.
     import hashlib
 
     digest = hashlib.sha256(text.encode()).hexdigest()[:8]
-    return f"{name[: _LONGEST - 9].rstrip('._-')}-{digest}".lstrip("-")
+    return f"{name[: _MAX_NAME_LENGTH - 9].rstrip('._-')}-{digest}".lstrip("-")
 
 
-def in_url(reference: str) -> str:
+def format_for_url(reference: str) -> str:
     """Format a reference as the end of an API URL, such as ``web?namespace=shop``."""
     namespace, name = split(reference)
     return name if namespace is None else f"{name}?namespace={namespace}"
 
 
-def in_command(reference: str, namespace: str) -> str:
+def format_for_command(reference: str, namespace: str) -> str:
     """Format a reference as command-line arguments, such as ``web -n shop``.
 
     The namespace is included even if it is `default`, because the user may have selected another one with
@@ -82,7 +82,7 @@ def domain(reference: str) -> str:
     return name if namespace is None else f"{name}.{namespace}"
 
 
-def word(reference: str) -> str:
+def flatten_reference(reference: str) -> str:
     """Format a reference without a slash, such as ``web-IN-shop``, for container engines, file names and ids.
 
     Names contain no capital letters, so different references never collide. A bare name is returned unchanged.

@@ -12,7 +12,7 @@ from consensus.model.architecture import runs
 from consensus.model.devices import Holding
 from consensus.model.network import OverlayMode, OverlayReport
 
-MOST_HOST_PATHS = 200
+MAX_HOST_PATHS = 200
 TENANT_LABEL = "hivemind.tenant"
 """The label that dedicates a node to one tenant with `isolation_level: hard`. Its value is the tenant's id."""
 
@@ -127,7 +127,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         overlay: the status of the overlay network on this node; None until the current run of the daemon has reported
             it.
         taken_ports: published ports that another program is using on this node.
-        host_paths: maps each host path that containers mount to whether it exists on this node. At most MOST_HOST_PATHS
+        host_paths: maps each host path that containers mount to whether it exists on this node. At most MAX_HOST_PATHS
             paths are tracked; any others are unknown.
         devices: maps the CDI name of each device to the device units that it represents; see `consensus.model.devices`.
         holdings: the devices allocated to tasks on this node, by task id. Entries for tasks that no longer exist are
@@ -166,7 +166,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         If the node has not checked the path yet, return `unless_known`, or True if the node already tracks the maximum
         number of paths.
         """
-        return self.host_paths.get(path, unless_known or len(self.host_paths) >= MOST_HOST_PATHS)
+        return self.host_paths.get(path, unless_known or len(self.host_paths) >= MAX_HOST_PATHS)
 
     @property
     def all_labels(self) -> dict[str, str]:
@@ -196,13 +196,13 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.status in (NodeStatus.READY, NodeStatus.RESTARTING)
 
     @property
-    def may_have_bound(self) -> bool:
+    def accepts_bound_tasks(self) -> bool:
         """Whether tasks that are bound to this node may start on it. Maintenance mode does not prevent that."""
         return self.status is NodeStatus.READY and not self.draining and self.obstacle is None
 
     @property
     def schedulable(self) -> bool:
-        return self.may_have_bound and not self.maintenance
+        return self.accepts_bound_tasks and not self.maintenance
 
     @property
     def obstacle(self) -> NodeCondition | None:
@@ -223,7 +223,7 @@ def strip_id_suffix(node_id: str) -> str:
     return re.sub(r"-[0-9a-f]{6}\Z", "", node_id)
 
 
-def name_nodes(node_ids: Iterable[str]) -> str:
+def format_node_ids(node_ids: Iterable[str]) -> str:
     """Format node ids for a message, listing at most three: ``n1, n2, n3 and 4 more``."""
     ids = sorted(set(node_ids))
     return ", ".join(ids[:3]) + (f" and {len(ids) - 3} more" if ids[3:] else "")

@@ -16,7 +16,7 @@ from consensus.model.quantity import Duration, duration_problems, duration_s
 PoolName = Annotated[str, Meta(pattern=r"^[a-z]([a-z0-9-]{0,50}[a-z0-9])?\Z", max_length=52)]
 """The pool's name is the prefix of its machines' names: ``workers-3f9a1c42``."""
 MachineCount = Annotated[int, Meta(ge=0, le=1000)]
-HOURS_A_MONTH = 730
+HOURS_PER_MONTH = 730
 
 
 class NodePool(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -26,7 +26,7 @@ to some namespaces.
 """
 
 
-def find_least(*rights: AuthorRights) -> AuthorRights:
+def lowest_permission_level(*rights: AuthorRights) -> AuthorRights:
     return min(rights, key=("namespaces", "cluster", "nodes").index)
 
 

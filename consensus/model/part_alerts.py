@@ -24,7 +24,7 @@ def split_subject(subject: str) -> tuple[str, str]:
     return node_id, part
 
 
-def list_failing_parts(alerts: Iterable[Alert]) -> list[tuple[str, str]]:
+def list_failing_components(alerts: Iterable[Alert]) -> list[tuple[str, str]]:
     """Return the sorted (node id, component) pairs of all alerts about failed components."""
     subjects = (subject for kind, subject in (alert.topic for alert in alerts) if kind is AlertKind.PART_FAILED)
     return sorted(map(split_subject, subjects))

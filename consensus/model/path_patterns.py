@@ -50,10 +50,10 @@ class Pattern(Struct, frozen=True, dict=True):
         # The regular expression backtracks over every way to split the path among the wildcards.
         if len(places) * (len(places[0]) + 1) ** min(self.stars, 20) <= _MAX_BACKTRACKING:
             return any(map(self._whole.fullmatch, places))
-        return not _find_ends(self.parts, places[0]).isdisjoint(map(len, places))
+        return not _match_prefix_lengths(self.parts, places[0]).isdisjoint(map(len, places))
 
 
-def _find_ends(parts: Iterable[str], path: str) -> set[int]:
+def _match_prefix_lengths(parts: Iterable[str], path: str) -> set[int]:
     """Return the lengths of all prefixes of `path` that match, in O(path length * pattern length) time."""
     ends = {0}
     for part in parts:

@@ -7,11 +7,11 @@ import re
 from consensus.model.health_check import PORT_NAME_PATTERN
 from consensus.model.namespace import NAME_PATTERN, REFERENCE_PATTERN
 
-_COMPLAINT = re.compile(r"Expected `str` matching regex '(?P<pattern>.*)'")
+_REGEX_ERROR = re.compile(r"Expected `str` matching regex '(?P<pattern>.*)'")
 _WORDS = re.compile(r"\(\?i\)\^\((?P<words>[\w|]+)\)\$")
 """Matches the regex of a field that accepts a fixed set of case-insensitive words."""
 _NAME = "a name such as my-app: up to 63 of a-z, 0-9, . _ and -"
-_FORMS = {
+_PATTERN_DESCRIPTIONS = {
     NAME_PATTERN: _NAME,
     REFERENCE_PATTERN: _NAME,
     rf"^\*$|{NAME_PATTERN}": f"* or {_NAME}",
@@ -33,9 +33,9 @@ def reword_pattern(complaint: str) -> str:
 
     Other messages are returned unchanged.
     """
-    match = _COMPLAINT.fullmatch(complaint)
+    match = _REGEX_ERROR.fullmatch(complaint)
     # msgspec prints the pattern with Python's backslash escaping.
     pattern = "" if match is None else match["pattern"].replace("\\\\", "\\")
     if words := _WORDS.fullmatch(pattern):
         return f"expected one of {', '.join(words['words'].split('|'))}"
-    return f"expected {_FORMS[pattern]}" if pattern in _FORMS else complaint
+    return f"expected {_PATTERN_DESCRIPTIONS[pattern]}" if pattern in _PATTERN_DESCRIPTIONS else complaint

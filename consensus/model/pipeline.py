@@ -34,7 +34,7 @@ from consensus.model.ssh import PinnedHostKey, is_ssh, parse_host_keys, parse_ss
 from consensus.model.strategy import ABTesting, Strategy
 from consensus.model.urls import url_problems
 
-LEAST_POLL_S = 10.0
+MIN_POLL_S = 10.0
 Path = Annotated[str, Meta(min_length=1, max_length=1024)]
 Url = Annotated[str, Meta(min_length=1, max_length=2048)]
 
@@ -105,7 +105,7 @@ class PipelineRuns(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 FIRST_POLL_INTERVAL = "1m"
 """The poll interval of a stack that polls its repository until a webhook is set up."""
-BACKUP_POLL_S = 300.0
+FALLBACK_POLL_S = 300.0
 
 
 class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -150,8 +150,8 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             yield "branch", f"expected the name of a branch, got {self.branch!r}"
         unreadable = list(duration_problems(self, ("poll_interval",), positive=("poll_interval",)))
         yield from unreadable
-        if not unreadable and self.poll_interval is not None and duration_s(self.poll_interval) < LEAST_POLL_S:
-            yield "poll_interval", f"expected at least {LEAST_POLL_S:g}s, got {self.poll_interval}"
+        if not unreadable and self.poll_interval is not None and duration_s(self.poll_interval) < MIN_POLL_S:
+            yield "poll_interval", f"expected at least {MIN_POLL_S:g}s, got {self.poll_interval}"
         yield from ((f"trigger_config.{name}", text) for name, text in self.trigger_config.problems())
         runs = duration_problems(self.run_config, ("timeout",), positive=("timeout",))
         yield from ((f"run_config.{name}", text) for name, text in runs)
@@ -348,7 +348,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
             return duration_s(self.spec.poll_interval)
         if self.is_waiting_for_webhook:
             return duration_s(FIRST_POLL_INTERVAL)
-        return BACKUP_POLL_S if self.hook and self.spec.stack_config is not None and self.newest else None
+        return FALLBACK_POLL_S if self.hook and self.spec.stack_config is not None and self.newest else None
 
     @property
     def is_waiting_for_webhook(self) -> bool:

@@ -7,10 +7,10 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
-from consensus.model.mounts import AbsolutePath, normal
-from consensus.model.quantity import Memory, memory_bytes, unreadable
+from consensus.model.mounts import AbsolutePath, normalize_path
+from consensus.model.quantity import Memory, memory_bytes, parse_problems
 
-_TAKEN = ("/workspace", "/dev", "/proc", "/sys", "/run/secrets")
+_RESERVED_PATHS = ("/workspace", "/dev", "/proc", "/sys", "/run/secrets")
 
 
 class PipelineCache(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -29,11 +29,13 @@ class PipelineCache(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def problems(self) -> Iterator[tuple[str, str]]:
         taken: set[str] = set()
         for i, path in enumerate(self.paths):
-            if normal(path) != path or ".." in path.split("/") or "\0" in path or path == "/":
+            if normalize_path(path) != path or ".." in path.split("/") or "\0" in path or path == "/":
                 yield f"paths[{i}]", f"expected the path of a directory, without `..` and `/` at its end, got {path!r}"
-            elif any(f"{path}/".startswith(f"{other}/") or f"{other}/".startswith(f"{path}/") for other in _TAKEN):
+            elif any(
+                f"{path}/".startswith(f"{other}/") or f"{other}/".startswith(f"{path}/") for other in _RESERVED_PATHS
+            ):
                 yield f"paths[{i}]", f"expected another directory: {path} has a purpose of its own"
             elif path in taken:
                 yield f"paths[{i}]", f"{path} is named twice"
             taken.add(path)
-        yield from unreadable("size", memory_bytes, self.size)
+        yield from parse_problems("size", memory_bytes, self.size)

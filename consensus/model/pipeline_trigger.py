@@ -46,10 +46,10 @@ class PipelineTriggers(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         elif self.time_zone != "UTC":
             yield "time_zone", "expected schedule, too"
 
-    def takes_tag(self, tag: str) -> bool:
+    def matches_tag(self, tag: str) -> bool:
         return PathPatterns(self.tags).match(tag)
 
-    def concern(self, paths: Collection[str]) -> bool:
+    def matches_changes(self, paths: Collection[str]) -> bool:
         """Return whether a push that changes `paths` starts a run. This can be slow for thousands of files."""
         if not self.paths:
             return True

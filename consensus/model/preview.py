@@ -15,19 +15,19 @@ from msgspec import Meta, Struct, field
 from consensus.model.http_route import WILDCARD, valid_domain
 from consensus.model.namespace import Name
 from consensus.model.pipeline_step import variable_problems
-from consensus.model.quantity import Duration, duration_problems, unreadable
+from consensus.model.quantity import Duration, duration_problems, parse_problems
 from consensus.model.tenant import Quotas
 
 PREVIEW_LABEL = "hivemind.preview-of"
 """The label on a preview's tenant. Its value is the name of the original stack."""
-REMEMBERED_S = 30 * 86400.0
+ENDED_PREVIEW_TTL_S = 30 * 86400.0
 """How long the record of an ended preview is kept, so that a redelivered webhook cannot revive the preview.
 
 Events older than this are ignored.
 """
-MOST_NUMBER = 2**31 - 1
+MAX_PULL_REQUEST_NUMBER = 2**31 - 1
 DEFAULT_QUOTAS = Quotas(cpu_limit=2.0, memory_limit="4Gi", storage_limit="20Gi", max_containers=20)
-_LONGEST_LABEL = 63
+_MAX_LABEL_LENGTH = 63
 _Texts = Annotated[list[Annotated[str, Meta(min_length=1, max_length=1024)]], Meta(max_length=100)]
 
 
@@ -52,7 +52,7 @@ class PreviewSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             get it.
     """
 
-    domain: Annotated[str, Meta(min_length=1, max_length=253 - _LONGEST_LABEL - 1)]
+    domain: Annotated[str, Meta(min_length=1, max_length=253 - _MAX_LABEL_LENGTH - 1)]
     app: Name | None = None
     limit: Annotated[int, Meta(ge=1, le=1000)] = 5
     lifetime: Duration = "7d"
@@ -69,7 +69,7 @@ class PreviewSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         if self.domain.startswith(WILDCARD):
             yield "domain", f"expected a domain without the wildcard, got {self.domain!r}"
         else:
-            yield from unreadable("domain", valid_domain, self.domain)
+            yield from parse_problems("domain", valid_domain, self.domain)
         yield from duration_problems(self, ("lifetime",), positive=("lifetime",))
         yield from ((f"quotas.{name}", text) for name, text in self.quotas.problems())
         yield from variable_problems("variables", self.variables)
@@ -132,10 +132,10 @@ class PreviewLink(Struct, frozen=True, kw_only=True):
 def name_preview(stack: str, number: int) -> str:
     """Return the id of a preview, such as ``shop-pr-7``. The id is both a valid name and a valid DNS label."""
     suffix = f"-pr-{number}"
-    return make_label(stack, _LONGEST_LABEL - len(suffix)) + suffix
+    return make_label(stack, _MAX_LABEL_LENGTH - len(suffix)) + suffix
 
 
-def make_label(text: str, longest: int = _LONGEST_LABEL) -> str:
+def make_label(text: str, longest: int = _MAX_LABEL_LENGTH) -> str:
     """Convert `text` to a DNS label. If it has to be changed, a hash is appended to avoid collisions."""
     label = re.sub("[^a-z0-9]+", "-", text).strip("-")
     if label == text and len(label) <= longest:

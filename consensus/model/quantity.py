@@ -17,11 +17,11 @@ from typing import Any
 Memory = str | int
 Duration = str | int | float
 
-MOST_BYTES = 1 << 60
-LONGEST_S = 100 * 366 * 86400.0
+MAX_BYTES = 1 << 60
+MAX_DURATION_S = 100 * 366 * 86400.0
 """A hundred years. Longer durations are mistakes, and would overflow dates."""
 
-_MOST_DIGITS = 18
+_MAX_DIGITS = 18
 _MEMORY = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGT]?)i?B?", re.IGNORECASE)
 _MEMORY_FACTOR = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _DURATION_PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d)")
@@ -32,20 +32,20 @@ def memory_bytes(value: Memory) -> int:
     """Parse a memory size and return the number of bytes.
 
     Raises:
-        ValueError: `value` is not a size, is negative, or exceeds MOST_BYTES.
+        ValueError: `value` is not a size, is negative, or exceeds MAX_BYTES.
     """
     match = _MEMORY.fullmatch(str(value).strip())
     if match is None:
         raise ValueError(f"expected a size such as 256M or 1Gi, got {_shortened(value)}")
     size = float(match[1]) * _MEMORY_FACTOR[match[2].upper()]
-    if size > MOST_BYTES:
-        raise ValueError(f"expected at most {MOST_BYTES >> 40}T, got {_shortened(value)}")
+    if size > MAX_BYTES:
+        raise ValueError(f"expected at most {MAX_BYTES >> 40}T, got {_shortened(value)}")
     return value if isinstance(value, int) else int(size)
 
 
 def is_count(text: str) -> bool:
     """Return whether `text` is an unsigned integer that fits in 64 bits. `int` rejects very long numbers."""
-    return text.isdecimal() and len(text) <= _MOST_DIGITS
+    return text.isdecimal() and len(text) <= _MAX_DIGITS
 
 
 def size_text(size_bytes: int) -> str:
@@ -69,12 +69,12 @@ def duration_s(value: Duration) -> float:
     """Parse a duration and return the number of seconds.
 
     Raises:
-        ValueError: `value` is not a duration, is negative, or exceeds LONGEST_S.
+        ValueError: `value` is not a duration, is negative, or exceeds MAX_DURATION_S.
     """
     seconds = _seconds(value) if isinstance(value, str) else value
     if seconds < 0:
         raise ValueError(f"expected a duration such as 30s, got {_shortened(value)}")
-    if seconds > LONGEST_S:
+    if seconds > MAX_DURATION_S:
         raise ValueError(f"expected a hundred years at most, got {_shortened(value)}")
     return float(seconds)
 
@@ -113,7 +113,7 @@ def duration_problems(
                 yield name, "expected more than 0 seconds"
 
 
-def unreadable(path: str, parse: Callable[[Any], object], value: object) -> Iterator[tuple[str, str]]:
+def parse_problems(path: str, parse: Callable[[Any], object], value: object) -> Iterator[tuple[str, str]]:
     """Yield (`path`, message) if `parse` raises ValueError for `value`."""
     try:
         parse(value)

@@ -9,10 +9,10 @@ from msgspec import Meta, Struct
 
 from consensus.model.quantity import Duration, duration_problems, duration_s
 
-_MOST_REQUESTS = 1_000_000
-_LONGEST_REFILL_S = 20 * 86400
+_MAX_REQUESTS = 1_000_000
+_MAX_REFILL_S = 20 * 86400
 """HAProxy keeps stick table entries for less than 25 days."""
-_Requests = Annotated[int, Meta(ge=1, le=_MOST_REQUESTS)]
+_Requests = Annotated[int, Meta(ge=1, le=_MAX_REQUESTS)]
 
 
 class RateLimit(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -41,8 +41,8 @@ class RateLimit(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
         found = list(duration_problems(self, ("period",), positive=("period",)))
         for name, count in (("requests", self.requests), ("burst", self.capacity)):
-            if not 1 <= count <= _MOST_REQUESTS:
-                found.append((name, f"expected 1 to {_MOST_REQUESTS}, got {count}"))
+            if not 1 <= count <= _MAX_REQUESTS:
+                found.append((name, f"expected 1 to {_MAX_REQUESTS}, got {count}"))
         yield from found
-        if not found and self.capacity * self.interval_s > _LONGEST_REFILL_S:
+        if not found and self.capacity * self.interval_s > _MAX_REFILL_S:
             yield "period", f"expected a limit that allows a whole burst again within 20d, got {self.period}"

@@ -24,7 +24,7 @@ SNAPSHOT_PREFIX = "restic/"
 Version 0.6.0 rejects a manifest with such a name, and therefore prunes nothing.
 """
 _DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
-_SHOWN_POINTS = 5
+_MAX_LISTED_POINTS = 5
 _ObjectName = Annotated[str, Meta(pattern=f"^{OBJECT_NAME}$")]
 _Count = Annotated[int, Meta(ge=0)]
 _Periods = Annotated[int, Meta(ge=0, le=10_000)]
@@ -327,7 +327,7 @@ def select_point(newest_first: Sequence[RecoveryPoint], wanted: str | None) -> R
 
 
 def _list_ids(points: Sequence[RecoveryPoint]) -> str:
-    return ", ".join(each.id for each in points[:_SHOWN_POINTS])
+    return ", ".join(each.id for each in points[:_MAX_LISTED_POINTS])
 
 
 def select_retained(times_s: Sequence[float], keep: PointRetention) -> set[int]:

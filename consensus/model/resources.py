@@ -7,7 +7,7 @@ from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct
 
-from consensus.model.quantity import MOST_BYTES, Memory, memory_bytes, unreadable
+from consensus.model.quantity import MAX_BYTES, Memory, memory_bytes, parse_problems
 
 N = TypeVar("N", int, float)
 
@@ -29,7 +29,7 @@ class Resources(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
         given = {name: getattr(self, name) for name in ("memory", "memory_limit") if getattr(self, name) is not None}
-        unread = [problem for name, value in given.items() for problem in unreadable(name, memory_bytes, value)]
+        unread = [problem for name, value in given.items() for problem in parse_problems(name, memory_bytes, value)]
         yield from unread
         if not unread and self.memory_limit_bytes is not None:
             if self.memory_limit_bytes < self.memory_bytes:
@@ -48,8 +48,8 @@ class Resources(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
         return Resources(
             cpu=max(each.cpu for each in every),
             memory=max(each.memory_bytes for each in every),
-            cpu_limit=_limit(max, [each.cpu_limit for each in every]),
-            memory_limit=_limit(max, [each.memory_limit_bytes for each in every]),
+            cpu_limit=_combine_limits(max, [each.cpu_limit for each in every]),
+            memory_limit=_combine_limits(max, [each.memory_limit_bytes for each in every]),
         )
 
     @property
@@ -61,7 +61,7 @@ class Resources(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
         return None if self.memory_limit is None else memory_bytes(self.memory_limit)
 
 
-def together(containers: Sequence[Resources]) -> Resources:
+def sum_resources(containers: Sequence[Resources]) -> Resources:
     """Return the sum of each request and limit. If any container has no limit, the result has none.
 
     Memory sums are capped at the maximum size, which no node has, because earlier versions stored specs that exceed it.
@@ -69,15 +69,15 @@ def together(containers: Sequence[Resources]) -> Resources:
     return Resources(
         cpu=sum(each.cpu for each in containers),
         memory=_total_bytes(each.memory_bytes for each in containers),
-        cpu_limit=_limit(sum, [each.cpu_limit for each in containers]),
-        memory_limit=_limit(_total_bytes, [each.memory_limit_bytes for each in containers]),
+        cpu_limit=_combine_limits(sum, [each.cpu_limit for each in containers]),
+        memory_limit=_combine_limits(_total_bytes, [each.memory_limit_bytes for each in containers]),
     )
 
 
 def _total_bytes(sizes: Iterable[int]) -> int:
-    return min(sum(sizes), MOST_BYTES)
+    return min(sum(sizes), MAX_BYTES)
 
 
-def _limit(combine: Callable[[Iterable[N]], N], limits: Sequence[N | None]) -> N | None:
+def _combine_limits(combine: Callable[[Iterable[N]], N], limits: Sequence[N | None]) -> N | None:
     known = [limit for limit in limits if limit is not None]
     return combine(known) if len(known) == len(limits) else None

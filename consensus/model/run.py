@@ -10,7 +10,7 @@ import enum
 
 from msgspec import Struct
 
-LONGEST_RETRY_DELAY_S = 360.0
+MAX_RETRY_DELAY_S = 360.0
 """The same limit as for Kubernetes jobs."""
 
 
@@ -44,7 +44,7 @@ class RunPolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def delay_s(self, failures: int) -> float:
         """Return the backoff delay before the next attempt."""
-        return min(LONGEST_RETRY_DELAY_S, self.retry_delay_s * 2.0 ** min(failures - 1, 30))
+        return min(MAX_RETRY_DELAY_S, self.retry_delay_s * 2.0 ** min(failures - 1, 30))
 
 
 class Run(Struct, frozen=True, kw_only=True, omit_defaults=True):

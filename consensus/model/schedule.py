@@ -24,12 +24,12 @@ _NICKNAMES = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
-_SOME_DAY = datetime(2024, 1, 1, tzinfo=UTC)
+_REFERENCE_DATE = datetime(2024, 1, 1, tzinfo=UTC)
 _ZONE = re.compile(r"\s*(?:CRON_)?TZ=(\S*)")
 _TO_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:sun|0)\b(?=\S*\s*\Z)", re.IGNORECASE)
 _UNITS_S = {"h": 3600.0, "ms": 1e-3, "m": 60.0, "s": 1.0, "us": 1e-6, "µs": 1e-6, "ns": 1e-9, "d": 86400.0}
 _AMOUNT = re.compile(rf"([0-9]{{1,9}}(?:\.[0-9]{{0,9}})?|\.[0-9]{{1,9}})({'|'.join(_UNITS_S)})")
-_LONGEST_PERIOD_S = 100 * 365 * 86400
+_MAX_PERIOD_S = 100 * 365 * 86400
 
 
 def _split_zone(schedule: str, time_zone: str) -> tuple[str, str]:
@@ -44,14 +44,14 @@ def _read_period_s(line: str) -> int | None:
         return None
     text = line.removeprefix("@every").strip()
     period_s = sum(float(amount) * _UNITS_S[unit] for amount, unit in _AMOUNT.findall(text))
-    return 0 if _AMOUNT.sub("", text) or not 0 < period_s <= _LONGEST_PERIOD_S else max(1, int(period_s))
+    return 0 if _AMOUNT.sub("", text) or not 0 < period_s <= _MAX_PERIOD_S else max(1, int(period_s))
 
 
 def _convert_line(line: str) -> str:
     return _NICKNAMES.get(line.lower()) or _TO_SUNDAY.sub(r"\1-7", line.replace("?", "*"))
 
 
-def _moment(time_s: float, time_zone: str) -> datetime:
+def _to_datetime(time_s: float, time_zone: str) -> datetime:
     return datetime.fromtimestamp(time_s, UTC if time_zone == "UTC" else ZoneInfo(time_zone))
 
 
@@ -63,7 +63,7 @@ def _is_zone(name: str) -> bool:
     return True
 
 
-def has_added_form(schedule: str) -> bool:
+def uses_extended_syntax(schedule: str) -> bool:
     """Return whether a schedule uses Kubernetes syntax that cronsim does not support."""
     return bool(_ZONE.match(schedule) or "@every" in schedule or "?" in schedule or _TO_SUNDAY.search(schedule))
 
@@ -89,7 +89,7 @@ def schedule_problems(schedule: str, time_zone: str) -> Iterator[tuple[str, str]
     if period_s == 0:
         yield "schedule", f"expected a duration with units after @every, such as @every 1h30m; got {schedule!r}"
     try:
-        if period_s is None and next(CronSim(_convert_line(line), _SOME_DAY), None) is None:
+        if period_s is None and next(CronSim(_convert_line(line), _REFERENCE_DATE), None) is None:
             yield "schedule", f"expected a schedule that is due at some time, got {schedule!r}"
     except CronSimError as error:
         text = "expected minute hour day-of-month month day-of-week, such as */5 * * * *, or a nickname such as @daily"
@@ -110,7 +110,7 @@ def next_due_s(schedule: str, time_zone: str, after_s: float) -> float:
     line, zone = _split_zone(schedule, time_zone)
     if period_s := _read_period_s(line):
         return (after_s // period_s + 1) * period_s
-    due = next(CronSim(_convert_line(line), _moment(after_s, zone)), None)
+    due = next(CronSim(_convert_line(line), _to_datetime(after_s, zone)), None)
     return math.inf if due is None else due.timestamp()
 
 
@@ -123,5 +123,5 @@ def last_due_s(schedule: str, time_zone: str, after_s: float, until_s: float) ->
     if period_s := _read_period_s(line):
         return until_s // period_s * period_s
     # A backward search excludes its start, so it starts one second later.
-    last = next(CronSim(_convert_line(line), _moment(int(until_s) + 1, zone), reverse=True), None)
+    last = next(CronSim(_convert_line(line), _to_datetime(int(until_s) + 1, zone), reverse=True), None)
     return first_s if last is None else max(first_s, last.timestamp())

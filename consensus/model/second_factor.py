@@ -6,9 +6,9 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-FREE_GUESSES = 5
-FIRST_WAIT_S = 30.0
-LONGEST_WAIT_S = 3600.0
+GUESSES_BEFORE_LOCKOUT = 5
+INITIAL_LOCKOUT_S = 30.0
+MAX_LOCKOUT_S = 3600.0
 """Three codes in a million are valid at any time, so 24 guesses a day succeed once in 38 years."""
 
 
@@ -62,6 +62,6 @@ class SecondFactor(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 def compute_wait_s(wrong_codes: int) -> float:
     """Return the lockout time after this many consecutive wrong codes."""
-    if wrong_codes < FREE_GUESSES:
+    if wrong_codes < GUESSES_BEFORE_LOCKOUT:
         return 0.0
-    return min(LONGEST_WAIT_S, FIRST_WAIT_S * 2.0 ** min(wrong_codes - FREE_GUESSES, 16))
+    return min(MAX_LOCKOUT_S, INITIAL_LOCKOUT_S * 2.0 ** min(wrong_codes - GUESSES_BEFORE_LOCKOUT, 16))

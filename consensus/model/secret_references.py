@@ -15,10 +15,10 @@ PREFIX = "HIVEMIND_SECRET_"
 REFERENCE = re.compile(rf"\$\(({PREFIX}\w+)\)")
 VARIABLES_SECRET = "hivemind.variables"
 """The name of the secret, in ``.env`` format, that holds the values for the references in a namespace's files."""
-GROWTH = "secret variables"
-SHORTEST = 4
+EXPANSION_LIMIT_NAME = "secret variables"
+MIN_SECRET_LENGTH = 4
 """Shorter values would occur in too many strings by chance. Masking in run logs uses the same limit."""
-SHORTEST_NUMBER = 6
+MIN_SECRET_DIGITS = 6
 """Numbers with fewer digits are ports, sizes and counts rather than passwords."""
 EXPANDED_FIELDS = frozenset({
     "command", "args", "entrypoint", "env", "labels", "health_check", "startup_check", "readiness_check", "post_start",
@@ -34,7 +34,7 @@ def list_references(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str,
     """
     taken: set[str] = set()
     for name, value in variables:
-        if len(value) >= SHORTEST and "\0" not in value:
+        if len(value) >= MIN_SECRET_LENGTH and "\0" not in value:
             first = PREFIX + re.sub(r"\W", "_", name, flags=re.ASCII)
             reference = first if first not in taken else f"{first}_{len(taken)}"
             taken.add(reference)
@@ -49,7 +49,7 @@ def expand(text: str, variables: Mapping[str, str]) -> str:
     """
     if PREFIX not in text:
         return text
-    allowance = get_allowance(GROWTH)
+    allowance = get_allowance(EXPANSION_LIMIT_NAME)
     return REFERENCE.sub(lambda found: allowance.spend_text(variables.get(found[1], found[0])), text)
 
 
@@ -79,7 +79,7 @@ def mask(message: str, values: Mapping[str, str]) -> str:
     )
 
 
-def describe_shown(variable: str) -> str:
+def describe_exposure(variable: str) -> str:
     """Return the warning for a field that exposes the value of a secret variable."""
     return f"shows the secret variable {variable} to all who may see the stack"
 

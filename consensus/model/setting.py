@@ -77,7 +77,7 @@ class Setting(Struct, frozen=True, kw_only=True, omit_defaults=True):
     set_at_s: float
 
 
-class SettingKind(Struct, frozen=True):
+class SettingDefinition(Struct, frozen=True):
     """The definition of a setting.
 
     Attributes:
@@ -104,7 +104,7 @@ class SettingKind(Struct, frozen=True):
         try:
             return getattr(msgspec.convert({field: value}, self.section), field)  # type: ignore[no-any-return]
         except msgspec.ValidationError:
-            raise ValueError(f"{self.key}: expected {self.expected}, got {_shown(value)}") from None
+            raise ValueError(f"{self.key}: expected {self.expected}, got {_format_redacted(value)}") from None
 
     def checked(self, value: Value) -> Value:
         """Validate a value from an API request, more strictly than `parsed`.
@@ -118,7 +118,7 @@ class SettingKind(Struct, frozen=True):
         return parsed
 
 
-def kinds() -> Mapping[str, SettingKind]:
+def kinds() -> Mapping[str, SettingDefinition]:
     """Return the definitions of all settings by key, in the order of the sections and their fields."""
     return _KINDS
 
@@ -138,7 +138,7 @@ def section_of(settings: Mapping[str, Setting], section: type[T]) -> T:
     return section(**given)
 
 
-def _shown(value: Value) -> str:
+def _format_redacted(value: Value) -> str:
     """Format a value for an error message, redacting URL credentials because the message is audit-logged."""
     return repr(re.sub("//[^/]*@", "//…@", value) if isinstance(value, str) else value)
 
@@ -158,7 +158,7 @@ def _expected(type_: inspect.Type) -> str:
     raise TypeError(f"a setting cannot be {type_!r}")
 
 
-def _kinds_of(name: str, section: type[Struct]) -> list[SettingKind]:
+def _kinds_of(name: str, section: type[Struct]) -> list[SettingDefinition]:
     info = inspect.type_info(section)
     assert isinstance(info, inspect.StructType)
     kinds = []
@@ -167,7 +167,7 @@ def _kinds_of(name: str, section: type[Struct]) -> list[SettingKind]:
         if isinstance(inner, inspect.Metadata):
             notes, inner = inner.extra_json_schema or {}, inner.type
         kinds.append(
-            SettingKind(
+            SettingDefinition(
                 f"{name}.{field.name}",
                 section,
                 field.default,
@@ -180,6 +180,6 @@ def _kinds_of(name: str, section: type[Struct]) -> list[SettingKind]:
     return kinds
 
 
-_KINDS: Mapping[str, SettingKind] = types.MappingProxyType(
+_KINDS: Mapping[str, SettingDefinition] = types.MappingProxyType(
     {kind.key: kind for name, section in SECTIONS.items() for kind in _kinds_of(name, section)}
 )

@@ -31,7 +31,7 @@ UNCHECKED_MIN_HEALTHY_S = 0.5
 """The default `min_healthy` for apps without a health check: long enough to detect a command that exits immediately."""
 
 
-def amount(value: Amount, of: int, *, up: bool) -> int:
+def resolve_replica_count(value: Amount, of: int, *, up: bool) -> int:
     """Convert a count or percentage to a number of replicas, out of a total of `of`.
 
     Percentages are rounded up if `up` is true, and down otherwise.
@@ -164,7 +164,11 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
         """Whether the user's settings require starting new replicas before stopping old ones."""
         if self.order is not None:
             return not self.stop_first
-        return bool(self.max_surge and amount(self.max_surge, 100, up=True)) or self.max_unavailable in (0, "0", "0%")
+        return bool(self.max_surge and resolve_replica_count(self.max_surge, 100, up=True)) or self.max_unavailable in (
+            0,
+            "0",
+            "0%",
+        )
 
     @property
     def side_by_side(self) -> str:
@@ -176,13 +180,15 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
         As in Kubernetes, a surge percentage is rounded up and an unavailable percentage is rounded down. If both are 0,
         one replica may be missing. The default is a surge of 25%, or 25% unavailable with the order stop-first.
         """
-        surge = None if self.max_surge is None else amount(self.max_surge, replicas, up=True)
-        unavailable = None if self.max_unavailable is None else amount(self.max_unavailable, replicas, up=False)
+        surge = None if self.max_surge is None else resolve_replica_count(self.max_surge, replicas, up=True)
+        unavailable = (
+            None if self.max_unavailable is None else resolve_replica_count(self.max_unavailable, replicas, up=False)
+        )
         if unavailable is None:
             stops = self.stop_first or surge == 0
-            unavailable = max(1, amount("25%", replicas, up=False)) if stops else 0
+            unavailable = max(1, resolve_replica_count("25%", replicas, up=False)) if stops else 0
         if surge is None:
-            surge = 0 if self.stop_first or unavailable else max(1, amount("25%", replicas, up=True))
+            surge = 0 if self.stop_first or unavailable else max(1, resolve_replica_count("25%", replicas, up=True))
         if self.stop_first or not surge:
             unavailable = max(1, unavailable)
         return surge, unavailable
@@ -206,7 +212,7 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
             value = getattr(self, name)
             if value is not None:
                 try:
-                    sizes[name] = amount(value, 100, up=True)
+                    sizes[name] = resolve_replica_count(value, 100, up=True)
                 except ValueError as error:
                     yield name, str(error)
         if sizes.get("max_unavailable") == 0 and sizes.get("max_surge") == 0:
@@ -306,7 +312,7 @@ class Canary(BaseStrategy, frozen=True, tag_field="type", tag="canary"):
             yield "max_failure_ratio", "required with promotion failure-ratio"
 
 
-ONE_TEST = "a test names its own images, so POST /deployments begins each"
+AB_TEST_IN_SPEC_MESSAGE = "a test names its own images, so POST /deployments begins each"
 """The message that explains why an app's spec cannot use the A/B testing strategy."""
 
 
@@ -352,7 +358,7 @@ class ABTesting(BaseStrategy, frozen=True, tag_field="type", tag="ab-testing"):
         return self.winner == "manual"
 
     @property
-    def least_replicas(self) -> int:
+    def min_replicas(self) -> int:
         """The minimum replica count: one per variant, plus one for the old image if the percentages total under 100."""
         return len(self.variants) + (sum(variant.percentage for variant in self.variants) < 100)
 

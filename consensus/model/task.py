@@ -17,7 +17,7 @@ from consensus.model.namespace import short
 from consensus.model.older_messages import read_findings, read_wait
 from consensus.model.wait import Wait
 
-HOLDER = "_network"
+NETWORK_HOLDER = "_network"
 """The name of the container that holds a replica's network namespace. User-chosen names cannot start with an
 underscore.
 """
@@ -215,7 +215,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         waits_for: why the task has no node although one fits, or why its container has not been started although it is
             ready. `placement_message` or `status.message` has the same information as text.
         containers: the statuses of the init containers and sidecars, by name. `status` is the main container's status.
-            The network container `HOLDER` is included while `status` does not have the replica's address.
+            The network container `NETWORK_HOLDER` is included while `status` does not have the replica's address.
     """
 
     id: str
@@ -250,7 +250,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def addresses(self) -> tuple[str | None, str | None]:
         """The replica's (IPv4, IPv6) addresses, available even while only init containers or sidecars are running."""
-        status = self.containers.get(HOLDER, self.status)
+        status = self.containers.get(NETWORK_HOLDER, self.status)
         return (None, None) if status.state.terminal else (status.ip_address, status.ip6_address)
 
     @property
@@ -262,7 +262,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.node_id is not None and may_run and self.addresses[0] is None
 
     @property
-    def lacks_place(self) -> bool:
+    def is_unschedulable(self) -> bool:
         """Whether the task is unschedulable: no node fits, and it is not waiting for another task to free capacity."""
         return self.node_id is None and bool(self.placement_message) and self.wait is None
 

@@ -17,7 +17,7 @@ from msgspec import Meta, Struct, field, structs
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import Name
-from consensus.model.quantity import Memory, memory_bytes, size_text, unreadable
+from consensus.model.quantity import Memory, memory_bytes, parse_problems, size_text
 from consensus.model.resources import Resources
 from consensus.model.workload import WorkloadSpec
 
@@ -56,7 +56,7 @@ class Quotas(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
         for name in ("memory_limit", "storage_limit"):
             if (value := getattr(self, name)) is not None:
-                yield from unreadable(name, memory_bytes, value)
+                yield from parse_problems(name, memory_bytes, value)
 
 
 class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
@@ -80,7 +80,7 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
         if all(has_cpu(each.resources) and has_memory(each.resources) for _, each in spec.containers):
             return spec
         spec = structs.replace(spec, resources=self._filled(spec.resources))
-        return spec.with_sides(lambda side: structs.replace(side, resources=self._filled(side.resources)))
+        return spec.map_side_containers(lambda side: structs.replace(side, resources=self._filled(side.resources)))
 
     def _filled(self, given: Resources) -> Resources:
         changes: dict[str, Any] = {}
@@ -93,7 +93,7 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
         yield from self.resources.problems()
-        yield from unreadable("volume_size", memory_bytes, self.volume_size)
+        yield from parse_problems("volume_size", memory_bytes, self.volume_size)
 
 
 class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -172,7 +172,7 @@ class Use(Struct, frozen=True):
 
     def with_defaults(self, defaults: Defaults) -> Use:
         """Return the usage with `defaults` charged for the containers and volumes that set no resources."""
-        container = _use_of(defaults.resources)
+        container = _container_usage(defaults.resources)
         return structs.replace(
             self,
             cpu_millis=self.cpu_millis + self.without_cpu * container.cpu_millis,
@@ -184,15 +184,15 @@ class Use(Struct, frozen=True):
         )
 
 
-def use_of_replica(spec: WorkloadSpec) -> Use:
+def replica_usage(spec: WorkloadSpec) -> Use:
     """Return a replica's usage: the sum of its concurrent containers, or an init container's if that is more."""
-    together = sum((_use_of(each.resources) for each in spec.sidecars), _use_of(spec.resources))
+    together = sum((_container_usage(each.resources) for each in spec.sidecars), _container_usage(spec.resources))
     for each in spec.init_containers:
-        together = together.at_least(_use_of(each.resources))
+        together = together.at_least(_container_usage(each.resources))
     return structs.replace(together, containers=1)
 
 
-def _use_of(resources: Resources) -> Use:
+def _container_usage(resources: Resources) -> Use:
     """Return one container's usage: the greater of its request and its limit."""
     return Use(
         cpu_millis=round(max(resources.cpu, resources.cpu_limit or 0) * 1000),
@@ -202,20 +202,20 @@ def _use_of(resources: Resources) -> Use:
     )
 
 
-NOTHING = Use()
+NO_USAGE = Use()
 
 
-_MOST_CORES = 1e300
+_MAX_CORES = 1e300
 """Quotas have no upper bound, so they are capped at this value to avoid overflow."""
 
 
-def excess(before: Use, after: Use, quotas: Quotas) -> str:
+def describe_exceeded_quotas(before: Use, after: Use, quotas: Quotas) -> str:
     """Describe the quotas that growing from `before` to `after` would exceed. Return "" if there are none."""
 
     def size(value: Memory | None) -> int | None:
         return None if value is None else memory_bytes(value)
 
-    cpu = None if quotas.cpu_limit is None else round(min(quotas.cpu_limit, _MOST_CORES) * 1000)
+    cpu = None if quotas.cpu_limit is None else round(min(quotas.cpu_limit, _MAX_CORES) * 1000)
     limits: Mapping[str, tuple[str, int | None]] = {
         "cpu_millis": ("cpu", cpu),
         "memory_bytes": ("memory", size(quotas.memory_limit)),

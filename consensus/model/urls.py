@@ -13,7 +13,7 @@ HTTP = ("http", "https")
 _URL = re.compile(r"(?P<scheme>[A-Za-z+]+)://(?P<server>[^/?#]*).*")
 _SERVER = re.compile(r"(?P<host>\[[^\]]*\]|[^:]*)(:(?P<port>.*))?", re.DOTALL)
 _HOST_NAME = re.compile(rb"[\w-]+(\.[\w-]+)*\.?")
-_LONGEST_NAME = 253
+_MAX_HOST_NAME_LENGTH = 253
 _INTERFACE = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,14}")
 
 
@@ -37,7 +37,7 @@ def url_problems(
         yield from server_problems(field, url["server"].rpartition("@")[2])
 
 
-def without_login(text: str) -> str:
+def without_credentials(text: str) -> str:
     """Return `text` without its user and password, if it is a URL."""
     return re.sub(r"^([^/]*://)[^/?#]*@", r"\1", text)
 
@@ -94,4 +94,4 @@ def _is_host(text: str) -> bool:
         name = text.encode("idna")
     except ValueError:
         return False
-    return len(name) <= _LONGEST_NAME and _HOST_NAME.fullmatch(name) is not None
+    return len(name) <= _MAX_HOST_NAME_LENGTH and _HOST_NAME.fullmatch(name) is not None

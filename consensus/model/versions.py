@@ -52,7 +52,7 @@ def version_id(key: str, number: int) -> str:
     return f"{key}/{number}"
 
 
-def written(data: bytes) -> tuple[str, Encoding]:
+def encode_as_text(data: bytes) -> tuple[str, Encoding]:
     """Return (string, encoding) for `data`: plain text if it is UTF-8 without NUL, otherwise base64."""
     try:
         text = data.decode()

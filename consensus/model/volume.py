@@ -111,7 +111,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.type == "local" or (self.type == "hostpath" and self.node_id is not None)
 
     @property
-    def is_anywhere(self) -> bool:
+    def is_per_node(self) -> bool:
         """Whether the volume is a host directory that exists separately on each node."""
         return self.type == "hostpath" and self.node_id is None
 

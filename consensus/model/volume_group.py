@@ -17,10 +17,10 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from consensus.model.quantity import Duration, duration_s, unreadable
+from consensus.model.quantity import Duration, duration_s, parse_problems
 
-MOST_COPIES = 9
-LONGEST_MAX_LOSS_S = 365 * 86400.0
+MAX_COPIES = 9
+MAX_LOSS_LIMIT_S = 365 * 86400.0
 SYNC_INTERVAL_S = 2.0
 """The default and minimum interval between rounds. All groups start rounds at multiples of it, so they share
 commits.
@@ -31,8 +31,8 @@ RENEW_S = 1.0
 """The interval at which the writer renews its lease."""
 CLOCK_RATIO = 1.02
 """The assumed limit on how much faster another node's clock may run than the writer's."""
-LONGEST_LEASE_S = 3600.0
-LEAST_NODES_TO_FENCE = 3
+MAX_LEASE_S = 3600.0
+MIN_NODES_TO_FENCE = 3
 """With fewer nodes there is only one Raft voter, and a fence would stop the writer whenever that voter is down."""
 
 Fence = Literal["off", "wanted", "armed"]
@@ -74,9 +74,9 @@ class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
-        if not 1 <= self.copies <= MOST_COPIES:
-            yield "copies", f"expected a whole number from 1 to {MOST_COPIES}, got {self.copies}"
-        if not 0 < self.max_loss_s <= LONGEST_MAX_LOSS_S:
+        if not 1 <= self.copies <= MAX_COPIES:
+            yield "copies", f"expected a whole number from 1 to {MAX_COPIES}, got {self.copies}"
+        if not 0 < self.max_loss_s <= MAX_LOSS_LIMIT_S:
             yield "max_loss", f"expected a duration above 0 and up to a year, got {self.max_loss_s:g} s"
         elif not SYNC_INTERVAL_S <= self.sync_interval_s <= self.max_sync_interval_s:
             limits = f"at least {SYNC_INTERVAL_S:g} s and at most half of max_loss ({self.max_loss_s:g} s)"
@@ -94,7 +94,7 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         sync_interval: how often changes are replicated, from 2 s (the default) to half of `max_loss`.
     """
 
-    copies: Annotated[int, Meta(ge=1, le=MOST_COPIES)] | None = None
+    copies: Annotated[int, Meta(ge=1, le=MAX_COPIES)] | None = None
     pooled: bool | None = None
     max_loss: Duration | None = None
     failover: Literal["auto", "manual"] | None = None
@@ -116,13 +116,13 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
         # If `max_loss` is omitted, the interval is limited by the volume's current value, which is unknown here.
-        base = VolumePolicy(volume="", max_loss_s=LONGEST_MAX_LOSS_S)
+        base = VolumePolicy(volume="", max_loss_s=MAX_LOSS_LIMIT_S)
         yield from list(self.list_unreadable()) or self.apply_to(base).problems()
 
     def list_unreadable(self) -> Iterator[tuple[str, str]]:
         for field, value in (("max_loss", self.max_loss), ("sync_interval", self.sync_interval)):
             if value is not None:
-                yield from unreadable(field, duration_s, value)
+                yield from parse_problems(field, duration_s, value)
 
 
 class DamagedVolume(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from consensus.model.volume_group import LONGEST_MAX_LOSS_S, MOST_COPIES
+from consensus.model.volume_group import MAX_COPIES, MAX_LOSS_LIMIT_S
 
 
 class VolumeSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -16,12 +16,12 @@ class VolumeSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     """
 
     copies: Annotated[
-        int, Meta(ge=1, le=MOST_COPIES, description="how many nodes have the data of a new volume, with its writer")
+        int, Meta(ge=1, le=MAX_COPIES, description="how many nodes have the data of a new volume, with its writer")
     ] = 1
     pooled: Annotated[bool, Meta(description="whether new volumes without copies are in the storage pool, too")] = False
     max_loss_s: Annotated[
         float,
-        Meta(ge=1, le=LONGEST_MAX_LOSS_S, description="the greatest lag at which a new volume fails over by itself"),
+        Meta(ge=1, le=MAX_LOSS_LIMIT_S, description="the greatest lag at which a new volume fails over by itself"),
     ] = 60.0
     replace_after_s: Annotated[
         float, Meta(ge=0, le=365 * 86400, description="how long a node may be down until its copies are made elsewhere")

@@ -29,8 +29,8 @@ from consensus.model.isolation import Isolation, NetworkName, isolation
 from consensus.model.mounts import BindMount, Id, VolumeMount, mount_paths, mount_problems, sharing_problems
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.node import Taint
-from consensus.model.quantity import MOST_BYTES, Duration, duration_s, memory_bytes, unreadable
-from consensus.model.resources import Resources, together
+from consensus.model.quantity import MAX_BYTES, Duration, duration_s, memory_bytes, parse_problems
+from consensus.model.resources import Resources, sum_resources
 from consensus.model.side_container import SideContainer
 
 _NO_PATHS: frozenset[str] = frozenset()
@@ -60,7 +60,7 @@ class Toleration(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=
         return self.key == taint.key and (self.operator == "Exists" or self.value == taint.value)
 
 
-def intolerable(taints: Iterable[Taint], tolerations: Iterable[Toleration], effects: Container[str]) -> bool:
+def has_untolerated_taint(taints: Iterable[Taint], tolerations: Iterable[Toleration], effects: Container[str]) -> bool:
     """Return whether any taint with one of `effects` is not tolerated."""
     return any(
         taint.effect in effects and not any(toleration.tolerates(taint) for toleration in tolerations)
@@ -210,19 +210,19 @@ class WorkloadSpec(
 
     def of_slot(self, slot: int) -> Self:
         """Return the spec for replica number `slot`, with per-replica volumes resolved to their actual names."""
-        return self.remounted(lambda mount: mount.of_slot(slot)) if self.has_own_volumes else self
+        return self.map_volume_mounts(lambda mount: mount.of_slot(slot)) if self.has_own_volumes else self
 
-    def remounted(self, change: Callable[[VolumeMount], VolumeMount]) -> Self:
+    def map_volume_mounts(self, change: Callable[[VolumeMount], VolumeMount]) -> Self:
         """Return the spec with `change` applied to every volume mount of every container."""
         spec = replace(self, volumes=list(map(change, self.volumes)))
-        return spec.with_sides(lambda side: replace(side, volumes=list(map(change, side.volumes))))
+        return spec.map_side_containers(lambda side: replace(side, volumes=list(map(change, side.volumes))))
 
     @property
     def side_containers(self) -> list[SideContainer]:
         """The init containers and sidecars, in start order."""
         return [*self.init_containers, *self.sidecars]
 
-    def with_sides(self, change: Callable[[SideContainer], SideContainer]) -> Self:
+    def map_side_containers(self, change: Callable[[SideContainer], SideContainer]) -> Self:
         """Return the spec with `change` applied to each init container and sidecar."""
         if not (self.init_containers or self.sidecars):
             return self
@@ -239,7 +239,7 @@ class WorkloadSpec(
         """A replica's resources: the sum over its concurrent containers, or an init container's if that is more."""
         if not (self.init_containers or self.sidecars):
             return self.resources
-        return together([self.resources, *(each.resources for each in self.sidecars)]).at_least(
+        return sum_resources([self.resources, *(each.resources for each in self.sidecars)]).at_least(
             each.resources for each in self.init_containers
         )
 
@@ -293,8 +293,8 @@ class WorkloadSpec(
                 total_bytes = sum(memory_bytes(getattr(each, name) or 0) for each in running)
             except ValueError:
                 continue  # Another check reports the invalid field.
-            if total_bytes > MOST_BYTES:
-                yield f"resources.{name}", f"expected at most {MOST_BYTES >> 40}T together with the sidecars"
+            if total_bytes > MAX_BYTES:
+                yield f"resources.{name}", f"expected at most {MAX_BYTES >> 40}T together with the sidecars"
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field path, message) for each validation error that the type annotations cannot catch."""
@@ -312,10 +312,10 @@ class WorkloadSpec(
                     yield from ((f"{kind}[{i}].{name}", text) for name, text in container.problems_as_init())
         yield from ((f"resources.{name}", text) for name, text in self.resources.problems())
         yield from self._sum_problems()
-        yield from unreadable("stop_grace_period", duration_s, self.stop_grace_period)
+        yield from parse_problems("stop_grace_period", duration_s, self.stop_grace_period)
         yield from self._pre_stop_problems()
         for name in ("node_affinity", "service_affinity"):
-            yield from unreadable(name, parse_affinity, getattr(self, name) or "")
+            yield from parse_problems(name, parse_affinity, getattr(self, name) or "")
         for prefix, container in self.containers:
             paths = [path for _, path in mount_paths(container)]
             problems = chain(mount_problems(container), data_problems(container, container.env, paths))
@@ -329,8 +329,8 @@ class WorkloadSpec(
         for name, parse in (("dns", resolver), ("dns_search", search_domain), ("dns_opt", resolver_option)):
             yield from unreadable_items(name, parse, getattr(self, name))
         for host, address in self.extra_hosts.items():
-            yield from unreadable("extra_hosts", host_name, host)
-            yield from unreadable(f"extra_hosts.{host}", host_address, address)
+            yield from parse_problems("extra_hosts", host_name, host)
+            yield from parse_problems(f"extra_hosts.{host}", host_address, address)
         for name in self.sysctls:
             try:
                 scope = sysctl_scope(name)

@@ -17,23 +17,27 @@ def list_candidates(state: State, address: FloatingAddress) -> list[Node]:
     return [node for _, node in sorted(state.nodes.items()) if wanted <= node.all_labels.items()]
 
 
-def is_willing(node: Node) -> bool:
+def is_preferred_holder(node: Node) -> bool:
     """Return whether the node is a preferred holder: not draining, not in maintenance, and still a member."""
     return not (node.draining or node.maintenance or node.status is NodeStatus.LEFT)
 
 
-def list_departing(state: State, node_id: str) -> list[FloatingAddress]:
+def list_transferable_addresses(state: State, node_id: str) -> list[FloatingAddress]:
     """Return the floating addresses that a cloud provider routes to this node and another node can take over."""
     return [
         row
         for _, row in sorted(state.addresses.items())
         if row.assigned_to == node_id
-        if any(node.id != node_id and _is_relief(node) for node in list_candidates(state, row))
+        if any(node.id != node_id and _can_take_over(node) for node in list_candidates(state, row))
     ]
 
 
-def _is_relief(node: Node) -> bool:
-    return node.status is NodeStatus.READY and is_willing(node) and not node.condition(ConditionKind.DOMAINS_CLOSED)
+def _can_take_over(node: Node) -> bool:
+    return (
+        node.status is NodeStatus.READY
+        and is_preferred_holder(node)
+        and not node.condition(ConditionKind.DOMAINS_CLOSED)
+    )
 
 
 def check_new_address(state: State, row: FloatingAddress) -> Refusal | None:

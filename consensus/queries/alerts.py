@@ -28,7 +28,7 @@ class Problem(Struct, frozen=True):
     headline: str = ""
 
 
-def match_alerts(
+def reconcile_alerts(
     state: State,
     kinds: Iterable[AlertKind],
     problems: Mapping[tuple[AlertKind, str], Problem],
@@ -38,14 +38,14 @@ def match_alerts(
 ) -> Iterator[RaiseAlert | ResolveAlert]:
     """Yield the commands that reconcile all alerts of `kinds` with `problems`, keyed by (kind, subject).
 
-    See `match_alert` for the rules.
+    See `reconcile_alert` for the rules.
     """
     raised = {(kind, alert.topic[1]) for kind in kinds for alert in state.list_alerts(kind)}
     for kind, subject in sorted(raised | problems.keys()):
-        yield from match_alert(state, kind, subject, problems.get((kind, subject)), wall_s, refresh=refresh)
+        yield from reconcile_alert(state, kind, subject, problems.get((kind, subject)), wall_s, refresh=refresh)
 
 
-def match_alert(
+def reconcile_alert(
     state: State, kind: AlertKind, subject: str, problem: Problem | None, wall_s: float, *, refresh: bool = True
 ) -> Iterator[RaiseAlert | ResolveAlert]:
     """Yield the commands that reconcile one alert with `problem`. None resolves the alert.

@@ -28,7 +28,7 @@ def find_architecture(state: State, node_id: str | None) -> str:
     return "" if node is None else architecture(node.facts.architecture)
 
 
-def is_foreign(state: State, writer: str | None, node_id: str) -> bool:
+def has_different_architecture(state: State, writer: str | None, node_id: str) -> bool:
     """Return whether two nodes are known to have different CPU architectures."""
     own, other = find_architecture(state, writer), find_architecture(state, node_id)
     return bool(own and other) and own != other
@@ -41,7 +41,7 @@ def has_database(state: State, volumes: Iterable[str], specs: Iterable[WorkloadS
 
 
 def warn_of_move(state: State, volumes: Collection[str], writer: str | None, node_id: str) -> list[str]:
-    if not is_foreign(state, writer, node_id):
+    if not has_different_architecture(state, writer, node_id):
         return []
     other = f"node {node_id} is {find_architecture(state, node_id)}"
     return [f"{_describe_data(volumes, find_architecture(state, writer))}, and {other}: {_ADVICE}"]

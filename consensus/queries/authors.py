@@ -7,7 +7,7 @@ from consensus.model.ownership import AuthorRights
 from consensus.model.secret import Secret, SecretVersion
 from consensus.model.versions import Versioned, version_id
 from consensus.rights import grants
-from consensus.rights.access import CHANGE_NODES, SEE_ENV
+from consensus.rights.access import CHANGE_NODES, VIEW_ENV
 from consensus.store.state import State
 
 
@@ -17,7 +17,7 @@ def get_version(state: State, row: Versioned, number: int = 0) -> SecretVersion 
     return state.secret_versions[key] if isinstance(row, Secret) else state.config_versions[key]
 
 
-def find_author_rights(state: State, row: Versioned, number: int = 0) -> AuthorRights:
+def find_author_permissions(state: State, row: Versioned, number: int = 0) -> AuthorRights:
     """Return the permission level of a version's author.
 
     Versions from before feature level 6 record only the author's name, so that user's current permissions are used.
@@ -31,4 +31,4 @@ def find_author_rights(state: State, row: Versioned, number: int = 0) -> AuthorR
     grant = grants.of_user(state, user)
     if not grant.reach(CHANGE_NODES).nowhere:
         return "nodes"
-    return "cluster" if grant.reach(SEE_ENV).everywhere else "namespaces"
+    return "cluster" if grant.reach(VIEW_ENV).everywhere else "namespaces"

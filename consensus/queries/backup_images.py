@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.cluster_image import found_version, tagged
+from consensus.model.cluster_image import find_image_version, tagged
 from consensus.model.image import digest_in
 from consensus.model.image_pin import images_of
 from consensus.model.job import JobSpec
@@ -21,12 +21,12 @@ def name_gap(image: str) -> str:
     return f"image {image.partition('@')[0]}"
 
 
-def list_outside_images(contents: StackContents) -> list[str]:
+def list_external_images(contents: StackContents) -> list[str]:
     """Return the images used in the backup contents that are not from the cluster's own registry."""
 
     def is_held(image: str) -> bool:
         if digest_in(image):
-            return found_version(iter(contents.images), image) is not None
+            return find_image_version(iter(contents.images), image) is not None
         return any(row.name == tagged(image) and row.digest for row in contents.images)
 
     return [image for image in list_images(contents.workloads) if not is_held(image)]

@@ -25,7 +25,7 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys_by_name
 
 
-class CertificateChoice:
+class CertificateIndex:
     """An index for finding certificates by domain. Create a new one whenever the certificates table changes."""
 
     def __init__(self, certificates: Mapping[str, Certificate]) -> None:
@@ -78,12 +78,12 @@ class CertificateChoice:
         return self._obtained.get(domain)
 
 
-def make_choice(state: State, domain: str, routes: Iterable[HttpRoute]) -> CertificateChoice:
+def make_certificate_index(state: State, domain: str, routes: Iterable[HttpRoute]) -> CertificateIndex:
     """Return an index of only the certificates that could serve `domain` with these routes."""
     names = {domain, *(short(route.tls) for route in routes)}
     keys = [key for name in names for key in list_keys_by_name(state, "certificates", name)]
     keys += state.find(lookups.CERTIFICATES_BY_DOMAIN, domain, wildcard_of(domain))
-    return CertificateChoice({key: state.certificates[key] for key in keys})
+    return CertificateIndex({key: state.certificates[key] for key in keys})
 
 
 def _get_expiry_s(row: Certificate) -> float:
@@ -97,7 +97,7 @@ def exists(state: State, namespace: str, tls: str) -> bool:
     return key is not None and state.certificates[key].source == "uploaded"
 
 
-def map_wanted_domains(state: State, choice: CertificateChoice) -> Mapping[str, str]:
+def map_desired_domains(state: State, choice: CertificateIndex) -> Mapping[str, str]:
     """Return the domains for which the leader must obtain certificates.
 
     Each domain maps to the namespace of the first app that uses it.
@@ -114,7 +114,7 @@ def map_wanted_domains(state: State, choice: CertificateChoice) -> Mapping[str, 
     return domains
 
 
-def list_used_keys(state: State, choice: CertificateChoice) -> frozenset[str]:
+def list_used_keys(state: State, choice: CertificateIndex) -> frozenset[str]:
     """Return the keys of the certificates that routes and the API's domain use."""
     keys = [
         choice.find_key(state.apps[app].spec.namespace, domain, route.tls)
@@ -141,11 +141,13 @@ def list_dependents(state: State, row: Certificate) -> list[str]:
         for route in state.apps[app].spec.routes
         if name in (route.domain, short(route.tls))
         and (route.tls != AUTO or row.source != "uploaded")
-        and make_choice(state, route.domain, [route]).find_key(state.apps[app].spec.namespace, route.domain, route.tls)
+        and make_certificate_index(state, route.domain, [route]).find_key(
+            state.apps[app].spec.namespace, route.domain, route.tls
+        )
         == row.name
     }
     if (own := get_api_domain(state)) is not None:
-        choice = make_choice(state, own, [])
+        choice = make_certificate_index(state, own, [])
         if row.name == choice.find_api_key(own) == choice.find_obtained(own):
             found.add("the dashboard and the API")
     return sorted(found)

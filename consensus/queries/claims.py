@@ -13,7 +13,7 @@ from msgspec import Struct
 from consensus.log.features import DATA_HOLDS
 from consensus.model.app_spec import RELEASE_LABEL
 from consensus.model.deployment import Deployment, DeploymentStatus
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.operation import Activity, Operation
 from consensus.model.restore import Restore, RestoreStatus
@@ -23,7 +23,7 @@ from consensus.model.strategy import RollingUpdate, Simple
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_holds, restores
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.endings import list_indirect_dependencies
 from consensus.queries.migrations import list_running_migrations
 from consensus.queries.reboots import find_running_reboot
@@ -101,7 +101,7 @@ def list_node_stacks(state: State, node_id: str) -> list[str]:
 
 def is_alive(state: State, row: Operation) -> bool:
     """Return whether the daemon process that started the operation is still running."""
-    return not is_away(state, row.driver) and state.nodes[row.driver].boot_id == row.boot_id
+    return not is_lost_or_removed(state, row.driver) and state.nodes[row.driver].boot_id == row.boot_id
 
 
 def list_operations(state: State, stack: str) -> list[Operation]:
@@ -140,18 +140,18 @@ def make_restore_scope(state: State, row: Restore) -> Scope:
     volumes = {restores.find_volume_key(state, row.stack, each.name) for each in row.volumes}
     volumes.update(each.origin for each in row.volumes if each.source == "snapshot")
     # The swap also needs the nodes that hold the current data, which an undo goes back to.
-    nodes = frozenset(each.node_id for each in row.volumes if each.node_id) | _list_homes(state, volumes)
+    nodes = frozenset(each.node_id for each in row.volumes if each.node_id) | _list_volume_nodes(state, volumes)
     nodes |= {each.node_id for each in row.paths}
     return Scope(volumes=frozenset(volumes), nodes=nodes)
 
 
-def _list_homes(state: State, volumes: Iterable[str]) -> frozenset[str]:
+def _list_volume_nodes(state: State, volumes: Iterable[str]) -> frozenset[str]:
     return frozenset(filter(None, (state.volumes[key].node_id for key in volumes if key in state.volumes)))
 
 
 def _make_volume_scope(state: State, volumes: Iterable[str], apps: Iterable[str] = ()) -> Scope:
     keys = frozenset(volumes)
-    return Scope(volumes=keys, apps=frozenset(apps), nodes=_list_homes(state, keys))
+    return Scope(volumes=keys, apps=frozenset(apps), nodes=_list_volume_nodes(state, keys))
 
 
 def _claim_restores(state: State, stack: str) -> Iterator[Claim]:
@@ -208,7 +208,7 @@ def _claim_upgrades(state: State, stack: str) -> Iterator[Claim]:
             stack=stack,
             title=f"the upgrade{' check' * upgrade.is_trial} of database {short(key)}",
             fact=f"database {short(key)} is being upgraded to {upgrade.to.image}",
-            cancel=f"hivemind database upgrade {in_command(key, stack)} --cancel",
+            cancel=f"hivemind database upgrade {format_for_command(key, stack)} --cancel",
             since_s=upgrade.started_at_s,
             scope=_make_volume_scope(state, [data.volume], [key]),
         )
@@ -223,21 +223,21 @@ def _claim_loads(state: State, stack: str) -> Iterator[Claim]:
         volume = state.volumes.get(copy.volume)
         if volume is None or copy.load is None or (volume.namespace, volume.node_id) != (stack, copy.node_id):
             continue
-        if not is_away(state, copy.node_id):
+        if not is_lost_or_removed(state, copy.node_id):
             yield Claim(
                 activity=Activity.DUMP_LOAD,
                 id=copy.id,
                 stack=stack,
                 title=f"the restore of dump {copy.load.backup} to volume {short(volume.name)}",
                 fact=f"dump {copy.load.backup} is being restored to volume {short(volume.name)!r}",
-                cancel=f"hivemind stop {in_command(copy.load.app, stack)}",
+                cancel=f"hivemind stop {format_for_command(copy.load.app, stack)}",
                 scope=_make_volume_scope(state, [volume.name]),
             )
 
 
 def _claim_operations(state: State, stack: str) -> Iterator[Claim]:
     for row in list_operations(state, stack):
-        if row.is_waiting or not is_alive(state, row) or (row.node_id and is_away(state, row.node_id)):
+        if row.is_waiting or not is_alive(state, row) or (row.node_id and is_lost_or_removed(state, row.node_id)):
             continue
         scope = _make_volume_scope(state, filter(None, [row.volume]))
         yield Claim(
@@ -272,7 +272,7 @@ def _find_owner(state: State, task: Task) -> str:
 
 
 def _is_working(state: State, task: Task) -> bool:
-    return task.node_id is not None and not task.status.state.terminal and not is_away(state, task.node_id)
+    return task.node_id is not None and not task.status.state.terminal and not is_lost_or_removed(state, task.node_id)
 
 
 def _is_in_use(state: State, volume: str) -> bool:
@@ -282,7 +282,7 @@ def _is_in_use(state: State, volume: str) -> bool:
 def _list_migrations(state: State, stack: str) -> Iterator[tuple[Task, str, str]]:
     """Yield one running task of each migration and hook, with its title and the command that ends it."""
     for app, task in {task.app: task for task in list_running_migrations(state, stack)}.items():
-        yield task, f"the migration {short(app)}", f"hivemind stop {in_command(app, stack)}"
+        yield task, f"the migration {short(app)}", f"hivemind stop {format_for_command(app, stack)}"
     hooked = (key for key in state.find(lookups.ACTIVE_ROLLOUTS, stack) if state.deployments[key].hook_runs)
     for owner in (*hooked, *state.find(lookups.MIGRATION_JOBS, stack)):
         for run in (each for each in state.list_runs(owner) if not each.status.finished):
@@ -300,7 +300,7 @@ def _claim_moves(state: State, stack: str) -> Iterator[Claim]:
         if group.handover is None or not group.is_stopping:
             continue
         first = group.volumes[0]
-        cancel = f"hivemind volume move {in_command(first, stack)} --cancel"
+        cancel = f"hivemind volume move {format_for_command(first, stack)} --cancel"
         yield Claim(
             activity=Activity.MOVE,
             id=group.id,
@@ -321,7 +321,7 @@ def _claim_deploys(state: State, stack: str) -> Iterator[Claim]:
     rollouts = [state.deployments[key] for key in state.find(lookups.ACTIVE_ROLLOUTS, stack)]
     row = find_open_deploy(state, stack)
     own = set() if row is None else {each.deployment_id for each in row.changes}
-    is_paused = any(each.id in own and _awaits_person(each) for each in rollouts)
+    is_paused = any(each.id in own and _awaits_user(each) for each in rollouts)
     if row is not None and not is_paused:
         yield Claim(
             activity=Activity.DEPLOY,
@@ -362,7 +362,7 @@ def _claim_pending_deploy(state: State, stack: str) -> Iterator[Claim]:
         )
 
 
-def _awaits_person(rollout: Deployment) -> bool:
+def _awaits_user(rollout: Deployment) -> bool:
     is_held = rollout.strategy.manual and rollout.approved_step < rollout.step and not rollout.promoted
     return rollout.status is DeploymentStatus.PAUSED or (rollout.status is DeploymentStatus.IN_PROGRESS and is_held)
 
@@ -372,7 +372,7 @@ def _is_replacing(rollout: Deployment) -> bool:
 
     The trial phases of other strategies, such as canary, do not count, because they may take days.
     """
-    if rollout.status is not DeploymentStatus.IN_PROGRESS or rollout.promoted or _awaits_person(rollout):
+    if rollout.status is not DeploymentStatus.IN_PROGRESS or rollout.promoted or _awaits_user(rollout):
         return False
     return rollout.step == 0 or isinstance(rollout.strategy, RollingUpdate | Simple)
 

@@ -52,7 +52,7 @@ def is_member(state: State, node_id: str) -> bool:
     return node is not None and node.status is not NodeStatus.LEFT
 
 
-def is_away(state: State, node_id: str) -> bool:
+def is_lost_or_removed(state: State, node_id: str) -> bool:
     """Return whether the node is lost, or no longer a member."""
     return not is_member(state, node_id) or state.nodes[node_id].status is NodeStatus.LOST
 
@@ -93,7 +93,7 @@ def list_standby_nodes(state: State, volume: Volume) -> list[str]:
     group = state.volume_groups.get(state.group_by_volume.get(volume.name, ""))
     if group is None or (group.failover is not None and group.failover.lacks_copy):
         return []
-    mirrors = [mirror for mirror in group.mirrors if not is_away(state, mirror.node_id)]
+    mirrors = [mirror for mirror in group.mirrors if not is_lost_or_removed(state, mirror.node_id)]
     # A mirror that is not current may have a complete round of an earlier epoch, which a user may promote.
     return [mirror.node_id for mirror in mirrors if mirror.current] or [mirror.node_id for mirror in mirrors]
 
@@ -127,13 +127,13 @@ def describe_kept(copy: KeptCopy) -> str:
     )
 
 
-def describe_absent(state: State, volume: Volume) -> str:
+def describe_unreachable_data(state: State, volume: Volume) -> str:
     """Explain what a restore, reset or deletion means for the volume's data on an unreachable node.
 
     Returns "" if the volume has no data on such a node.
     """
     home, copy = volume.node_id, find_live_copy(state, volume.name, volume.node_id)
-    if volume.type != "local" or home is None or not is_away(state, home):
+    if volume.type != "local" or home is None or not is_lost_or_removed(state, home):
         return ""
     if copy is not None and copy.status == "new":
         return ""

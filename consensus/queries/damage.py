@@ -10,13 +10,13 @@ from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import DamagedVolume, VolumeGroup
 from consensus.queries.alerts import Problem
-from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
 from consensus.queries.durable_responses import is_gated, requires_mirror
 from consensus.queries.volume_groups import find_group, is_damaged, list_intact_mirrors
 from consensus.store.state import State
 
 KINDS = AlertKind.VOLUME_DAMAGED, AlertKind.POOL_DAMAGED
-LEAST_ALERT_S = 60.0
+MIN_ALERT_DURATION_S = 60.0
 """The minimum duration of an alert about a damaged mirror.
 
 Without it, a small mirror would be rebuilt before the alert receivers are notified.
@@ -36,7 +36,7 @@ def explain_delayed_rebuild(state: State, group: VolumeGroup, volume: str, node_
 def list_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Problem]]:
     """Yield ((kind, subject), problem) for each damaged volume and damaged storage pool."""
     for node_id, pool in state.storage_pools.items():
-        if pool.damage is None or is_away(state, node_id):
+        if pool.damage is None or is_lost_or_removed(state, node_id):
             continue
         if root := pool.damage.errors_in:
             message = (
@@ -58,12 +58,12 @@ def list_recent_damage(state: State, now_s: float) -> Iterator[tuple[tuple[Alert
     """
     for alert in state.list_alerts(AlertKind.VOLUME_DAMAGED):
         # Damage on the writer is critical, and only a user can repair it.
-        if alert.severity is Severity.WARNING and 0 <= now_s - alert.created_at_s < LEAST_ALERT_S:
+        if alert.severity is Severity.WARNING and 0 <= now_s - alert.created_at_s < MIN_ALERT_DURATION_S:
             volume, _, node_id = alert.topic[1].rpartition("@")
             damage = f"a copy of volume {volume} on node {node_id} had unreadable files"
             message = f"{damage}, and was rebuilt or removed. Check that node's disk"
             problem = Problem(alert.severity, alert.resource, message)
-            yield (AlertKind.VOLUME_DAMAGED, alert.topic[1]), problem, alert.created_at_s + LEAST_ALERT_S
+            yield (AlertKind.VOLUME_DAMAGED, alert.topic[1]), problem, alert.created_at_s + MIN_ALERT_DURATION_S
 
 
 def _describe(state: State, volume: Volume, node_id: str, found: DamagedVolume) -> Problem | None:

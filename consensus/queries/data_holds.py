@@ -10,10 +10,10 @@ from __future__ import annotations
 import shlex
 
 from consensus.model.alert import AlertKind
-from consensus.model.misplaced_data import MisplacedDirectory, has_referring_directory
-from consensus.model.namespace import in_command, short
+from consensus.model.misplaced_data import MisplacedDirectory, has_secret_in_data_directory
+from consensus.model.namespace import format_for_command, short
 from consensus.model.task import Task
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.endings import is_stopped
 from consensus.store import lookups
 from consensus.store.state import State
@@ -35,13 +35,13 @@ def list_endangered_tasks(state: State, key: str) -> list[Task]:
     if (app := state.apps.get(key)) is None or is_stopped(state, app):
         return []
     tasks = (task for task in state.list_app_tasks(key) if task.wanted and task.status.engine_id is not None)
-    return [task for task in tasks if has_referring_directory(state.specs[key, task.revision])]
+    return [task for task in tasks if has_secret_in_data_directory(state.specs[key, task.revision])]
 
 
 def list_held_tasks(state: State, key: str) -> list[Task]:
     """Return the replicas that must not be replaced. Replicas on a lost node are not held, so they can fail over."""
     tasks = list_endangered_tasks(state, key) if KIND.id_of(key) in state.alerts else []
-    return [task for task in tasks if task.node_id is not None and not is_away(state, task.node_id)]
+    return [task for task in tasks if task.node_id is not None and not is_lost_or_removed(state, task.node_id)]
 
 
 def is_held(state: State, key: str) -> bool:
@@ -65,7 +65,7 @@ def explain_hold(key: str) -> str:
 def advise_rescue(state: State, key: str, container: str, found: MisplacedDirectory) -> str:
     """Return the alert message with the steps to save the data. `container` is a sidecar, or "" for the main one."""
     stack = state.apps[key].spec.namespace
-    app = in_command(key, stack)
+    app = format_for_command(key, stack)
     clients = " ".join(sorted(map(short, state.get_members(lookups.APPS_BY_DEPENDENCY, key)))) or "SERVICE"
     target = f"{app} -c {container}" if container else app
     if found.is_postgres:

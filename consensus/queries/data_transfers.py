@@ -11,12 +11,12 @@ from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.data_paths import is_within
 from consensus.model.data_transfer import DataTransfer
-from consensus.model.mounts import VolumeMount, mount_paths, normal
+from consensus.model.mounts import VolumeMount, mount_paths, normalize_path
 from consensus.model.namespace import short
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
 from consensus.queries.stack_deploys import find_row
 from consensus.queries.volume_groups import can_have_pool
 from consensus.store.state import State
@@ -32,8 +32,10 @@ def list_added_mounts(source: StoredSource | None, spec: AppSpec) -> list[Volume
     if source is None or STACK_LABEL not in spec.labels:
         return []
     base = source.apps.get(short(spec.name)) or source.jobs.get(short(spec.name))
-    declared = {(short(each.name), normal(each.mount_path)) for each in (() if base is None else base.volumes)}
-    return [each for each in _list_whole_mounts(spec) if (short(each.name), normal(each.mount_path)) not in declared]
+    declared = {(short(each.name), normalize_path(each.mount_path)) for each in (() if base is None else base.volumes)}
+    return [
+        each for each in _list_whole_mounts(spec) if (short(each.name), normalize_path(each.mount_path)) not in declared
+    ]
 
 
 def list_covering_mounts(source: StoredSource | None, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
@@ -65,7 +67,7 @@ def list_mounted_paths(spec: AppSpec) -> list[str]:
     paths = [path for field, path in mount_paths(spec) if not field.startswith("anonymous_volumes")]
     paths += (each.path("secret") for each in spec.secrets if each.env is None)
     paths += (each.path("config") for each in spec.configs if each.env is None)
-    return sorted(set(map(normal, paths)))
+    return sorted(set(map(normalize_path, paths)))
 
 
 def list_replicas_with_containers(state: State, app: App) -> list[Task]:
@@ -80,7 +82,7 @@ def has_several_replicas(app: App) -> bool:
 def explain_no_copy(state: State, task: Task, mount: VolumeMount) -> str:
     """Return why the replica's files under a covering mount cannot be saved at all, or "" if they can."""
     node = state.nodes.get(task.node_id or "")
-    if node is None or is_away(state, node.id):
+    if node is None or is_lost_or_removed(state, node.id):
         return "its container is not reachable"
     if node.facts.engine == "process":
         return "the process engine cannot read a stopped container"
@@ -131,4 +133,6 @@ def find_pending_transfer(state: State, volume: str) -> DataTransfer | None:
 def is_copying(state: State, task: Task) -> bool:
     """Return whether the task's node is stopping the replica, or copying its files."""
     row = state.data_transfers.get(task.id)
-    return row is not None and row.status == "pending" and not task.wanted and not is_away(state, row.node_id)
+    return (
+        row is not None and row.status == "pending" and not task.wanted and not is_lost_or_removed(state, row.node_id)
+    )

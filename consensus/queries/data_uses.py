@@ -117,7 +117,7 @@ def list_users(state: State, table: str, key: str) -> list[str]:
     return sorted({owner for owner, revision in uses if _is_live(state, owner, revision)})
 
 
-def list_further_users(state: State, secret: str) -> list[str]:
+def list_other_users(state: State, secret: str) -> list[str]:
     """Return the users of a secret other than apps and jobs, such as ``pipeline web``."""
     home = map_namespaces(state, "secrets")
     namespace = home(secret) or DEFAULT

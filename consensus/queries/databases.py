@@ -15,7 +15,7 @@ from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.database import Database, DataFacts, ServerImage, WalStream, guess_major
 from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.server_options import forbids_slots, read_options
 from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
@@ -38,7 +38,7 @@ def find_stream(state: State, database: Database) -> WalStream | None:
     return stream if stream.node_id in group.mirror_ids else None
 
 
-def find_confirmer(state: State, database: Database) -> str:
+def find_synchronous_node(state: State, database: Database) -> str:
     """Return the node other than the writer that has every acknowledged commit, or "" if none is known to."""
     stream, group = find_stream(state, database), find_data_group(state, database)
     if stream is None or group is None or not stream.is_confirmed:
@@ -106,20 +106,21 @@ def list_volume_databases(state: State, volume: str) -> list[Database]:
     return [state.databases[key] for key in state.find(lookups.DATABASES_BY_VOLUME, volume)]
 
 
-def map_confirmers(state: State, group: VolumeGroup) -> dict[str, str]:
-    """Return the result of `find_confirmer` for each database app that uses the group's volumes."""
+def map_synchronous_nodes(state: State, group: VolumeGroup) -> dict[str, str]:
+    """Return the result of `find_synchronous_node` for each database app that uses the group's volumes."""
     tasks = (task for task in list_group_tasks(state, group) if not task.run and task.app in state.apps)
     names = {task.app for task in tasks if state.specs[task.app, task.revision].database}
     rows = (row for name in group.volumes for row in list_volume_databases(state, name))
     names.update(row.app for row in rows if state.apps[row.app].spec.database)
     return {
-        name: find_confirmer(state, state.databases[name]) if name in state.databases else "" for name in sorted(names)
+        name: find_synchronous_node(state, state.databases[name]) if name in state.databases else ""
+        for name in sorted(names)
     }
 
 
 def explain_unconfirmed(state: State, group: VolumeGroup, node_id: str) -> str:
     """Return why the mirror on `node_id` may lack acknowledged database commits, or "" if it has them all."""
-    for name, confirmer in map_confirmers(state, group).items():
+    for name, confirmer in map_synchronous_nodes(state, group).items():
         if not confirmer:
             return f"no copy is known to have all commits of database {short(name)}"
         if confirmer != node_id:
@@ -132,7 +133,7 @@ def list_confirmed_databases(state: State, group: VolumeGroup, node_id: str) -> 
 
     The list is empty if the writer is not fenced, because it may have kept committing while it was partitioned.
     """
-    confirmers = map_confirmers(state, group) if group.fence == "armed" else {}
+    confirmers = map_synchronous_nodes(state, group) if group.fence == "armed" else {}
     return [name for name, confirmer in confirmers.items() if confirmer == node_id]
 
 
@@ -185,8 +186,8 @@ def explain_other_major(state: State, spec: AppSpec) -> str:
     major = guess_major(spec.image)
     if data is None or major in (None, data.major) or spec.image == state.apps[spec.name].spec.image:
         return ""
-    is_mounted = any(mount.may_mean(data.volume) for mount in spec.volumes)
-    was_named = any(mount.may_mean(data.volume) for mount in state.apps[spec.name].spec.volumes)
+    is_mounted = any(mount.may_refer_to(data.volume) for mount in spec.volumes)
+    was_named = any(mount.may_refer_to(data.volume) for mount in state.apps[spec.name].spec.volumes)
     return describe_other_major(spec, major or 0, data.major) if is_mounted or not was_named else ""
 
 
@@ -204,7 +205,7 @@ def explain_forbidden_slots(state: State, spec: AppSpec) -> str:
         return ""
     return (
         f"with {option}, PostgreSQL does not start while it has the replication slots of database {short(spec.name)}:"
-        f" leave the option out, or first run `hivemind app update {in_command(spec.name, spec.namespace)}"
+        f" leave the option out, or first run `hivemind app update {format_for_command(spec.name, spec.namespace)}"
         " --database off`"
     )
 
@@ -216,7 +217,7 @@ def _find_slotless_option(spec: AppSpec) -> str:
 
 def describe_other_major(spec: AppSpec, of_image: int, of_data: int) -> str:
     """Return the error for an image whose major version differs from the data's, with advice on how to proceed."""
-    argument = in_command(spec.name, spec.namespace)
+    argument = format_for_command(spec.name, spec.namespace)
     problem = f"{spec.image} is PostgreSQL {of_image}, and the data of {short(spec.name)} is of version {of_data}"
     if of_image > of_data:
         return f"{problem}: convert it first, with `hivemind database upgrade {argument} --image {spec.image}`"

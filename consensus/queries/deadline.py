@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from consensus.log.features import PATIENT_ROLLOUTS
 from consensus.model.app import App
 from consensus.model.deployment import DeploymentStatus
-from consensus.model.findings import MOST_RESTARTS
+from consensus.model.findings import MAX_RESTARTS
 from consensus.model.quantity import duration_s
 from consensus.model.strategy import BaseStrategy, RollingUpdate
 from consensus.model.task import Task, TaskState
@@ -25,7 +25,7 @@ from consensus.queries.migrations import find_lost_node
 from consensus.queries.operations import find_rollback_conflict
 from consensus.queries.pool_moves import awaits_move, find_move_failed_at_s
 from consensus.queries.stack_deploys import find_open_deploy
-from consensus.queries.stop_order import compute_longest_stop_s, may_run
+from consensus.queries.stop_order import compute_max_stop_s, may_run
 from consensus.store.state import State
 
 CLOCK_SKEW_S = 5.0
@@ -57,7 +57,7 @@ def find_deadline_s(
         # progress.
         dependencies = [each for each in dependencies if each.has_completed or each.created_at_s >= since_s]
     stopped_at_s = 0.0 if deployment is None else deployment.stopped_at_s
-    moved_at_s = max(since_s, stopped_at_s, *(_find_moved_at_s(task, wall_s) for task in (*tasks, *dependencies)))
+    moved_at_s = max(since_s, stopped_at_s, *(_find_last_progress_s(task, wall_s) for task in (*tasks, *dependencies)))
     awaited = list_awaited_apps(state, app, revision)
     lost_nodes = filter(None, (find_lost_node(state, each) for each in (app, *awaited)))
     moved_at_s = max([moved_at_s, find_move_failed_at_s(state, app), *(node.status_since_s for node in lost_nodes)])
@@ -66,10 +66,10 @@ def find_deadline_s(
         awaits_inferred_port(task) and may_run(state, task) for task in starting
     ):
         moved_at_s = max(moved_at_s, wall_s)
-    elif stops_s := list(_list_longest_stops_s(state, app)):
+    elif stops_s := list(_list_max_stop_times_s(state, app)):
         # An old replica is asked to stop right after the last progress.
         moved_at_s = max(moved_at_s, min(wall_s, moved_at_s + max(stops_s)))
-    deadline_s = moved_at_s + find_patience_s(state, app, strategy)
+    deadline_s = moved_at_s + find_progress_timeout_s(state, app, strategy)
     if strategy.has_own_deadline:
         return deadline_s
     return max([deadline_s, *(_find_start_limit_s(state, task, wall_s) for task in starting)])
@@ -92,7 +92,7 @@ def _awaits_operation(state: State, app: App) -> bool:
     return any(isinstance(each, AwaitsOperation) for each in waits) or find_rollback_conflict(state, app) is not None
 
 
-def find_patience_s(state: State, app: App, strategy: BaseStrategy) -> float:
+def find_progress_timeout_s(state: State, app: App, strategy: BaseStrategy) -> float:
     """Return how long an app may go without progress. The default is never shorter than the deploy's `--timeout`."""
     deploy = None if strategy.has_own_deadline else find_open_deploy(state, app.spec.namespace)
     return max(strategy.progress_deadline_s, 0.0 if deploy is None else deploy.timeout_s)
@@ -105,7 +105,7 @@ def find_first_start_deadline_s(state: State, app: App, wall_s: float, strategy:
     return find_deadline_s(state, app, app.revision, strategy, tasks=tasks, since_s=app.created_at_s, wall_s=wall_s)
 
 
-def trust_time_s(task: Task, at_s: float | None, wall_s: float) -> float:
+def plausible_time_s(task: Task, at_s: float | None, wall_s: float) -> float:
     """Return the node-reported time `at_s` if it is plausible, otherwise the task's creation time."""
     if at_s is not None and at_s <= wall_s < task.created_at_s - AHEAD_S:
         return at_s  # The clock was set back after the task's creation.
@@ -114,18 +114,18 @@ def trust_time_s(task: Task, at_s: float | None, wall_s: float) -> float:
     return at_s
 
 
-def _find_moved_at_s(task: Task, wall_s: float) -> float:
+def _find_last_progress_s(task: Task, wall_s: float) -> float:
     """Return the time of the task's latest progress: its creation, first serving or completion.
 
     Serving again after a failure does not count as progress.
     """
     status = task.status
-    served_at_s = trust_time_s(task, task.first_served_at_s or task.serving_since_s, wall_s)
+    served_at_s = plausible_time_s(task, task.first_served_at_s or task.serving_since_s, wall_s)
     if not task.has_completed or status.started_at_s is None or status.finished_at_s is None:
         return served_at_s
     # The duration of the run is correct even if the node's clock is wrong.
     earliest_end_s = min(wall_s, task.created_at_s + status.finished_at_s - status.started_at_s)
-    return max(served_at_s, earliest_end_s, trust_time_s(task, status.finished_at_s, wall_s))
+    return max(served_at_s, earliest_end_s, plausible_time_s(task, status.finished_at_s, wall_s))
 
 
 def _is_migrating(state: State, app: App) -> bool:
@@ -133,7 +133,7 @@ def _is_migrating(state: State, app: App) -> bool:
     return must_complete(state, app) and any(
         task.wanted
         and task.status.state is TaskState.RUNNING
-        and task.status.restart_count < MOST_RESTARTS
+        and task.status.restart_count < MAX_RESTARTS
         and may_run(state, task)
         for task in state.list_app_tasks(app.name)
     )
@@ -147,11 +147,11 @@ def _rolls_out(state: State, app: App) -> bool:
     return deployment.status is DeploymentStatus.ROLLING_BACK or not deployment.strategy.manual
 
 
-def _list_longest_stops_s(state: State, app: App) -> Iterator[float]:
+def _list_max_stop_times_s(state: State, app: App) -> Iterator[float]:
     for task in state.list_app_tasks(app.name):
         node = state.nodes.get(task.node_id or "")
         if not task.wanted and node is not None and node.holds_tasks:
-            yield compute_longest_stop_s(state.resolve_spec(task))
+            yield compute_max_stop_s(state.resolve_spec(task))
 
 
 def _find_start_limit_s(state: State, task: Task, wall_s: float) -> float:
@@ -164,4 +164,4 @@ def _find_start_limit_s(state: State, task: Task, wall_s: float) -> float:
     limits_s = [each.start_period_s + each.interval_s * each.retries for each in checks if each is not None]
     timeout = None if spec.post_start is None else spec.post_start.timeout
     action_s = 0.0 if timeout is None else duration_s(timeout)
-    return trust_time_s(task, status.started_at_s, wall_s) + action_s + max(limits_s, default=0.0)
+    return plausible_time_s(task, status.started_at_s, wall_s) + action_s + max(limits_s, default=0.0)

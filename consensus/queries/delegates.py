@@ -17,17 +17,17 @@ from consensus.model.namespace import short
 from consensus.model.ownership import DelegateKind, make_ownership_id
 from consensus.model.pipeline import Pipeline
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.dumps import list_powers
+from consensus.queries.dumps import list_node_privileges
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_namespaces
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 EXPORTS = ("logging", "tracing")
 """The settings sections that send data to an `endpoint`."""
-Needs = tuple[tuple[Need, ...], ...]
+Needs = tuple[tuple[RequiredPermission, ...], ...]
 """Permission requirements. Every inner tuple must be satisfied, by at least one of its elements."""
 
 
@@ -61,12 +61,16 @@ class Delegate(Struct, frozen=True, kw_only=True):
 
 
 def _need_writes(*resources: str, access: Access = Access.OPERATE) -> Needs:
-    return (tuple(Need(access, f"{resource}:{verb}") for resource in resources for verb in ("update", "create")),)
+    return (
+        tuple(
+            RequiredPermission(access, f"{resource}:{verb}") for resource in resources for verb in ("update", "create")
+        ),
+    )
 
 
-def has_power(state: State, spec: WorkloadSpec) -> bool:
+def has_node_privileges(state: State, spec: WorkloadSpec) -> bool:
     """Return whether only users with node-level privileges may choose what the containers of `spec` run."""
-    return not is_delegated(spec) and bool(list_powers(state, spec))
+    return not is_delegated(spec) and bool(list_node_privileges(state, spec))
 
 
 def list_workloads(state: State, namespace: str) -> Iterator[AppSpec | JobSpec]:
@@ -99,7 +103,7 @@ def _describe_pipeline(state: State, key: str) -> Delegate | None:
         namespace=pipeline.namespace,
         resource=f"pipeline/{pipeline.name}",
         needs=_need_writes("apps"),
-        uses_power=any(has_power(state, spec) for spec in list_deployed(state, pipeline)),
+        uses_power=any(has_node_privileges(state, spec) for spec in list_deployed(state, pipeline)),
     )
 
 
@@ -114,7 +118,7 @@ def _describe_job(state: State, key: str) -> Delegate | None:
         resource=f"job/{key}",
         needs=_need_writes("jobs"),
         is_exposed=False,
-        uses_power=has_power(state, job.spec),
+        uses_power=has_node_privileges(state, job.spec),
     )
 
 
@@ -122,13 +126,13 @@ def _describe_backups(state: State, key: str) -> Delegate | None:
     schedule = state.backup_schedules.get(key)
     if schedule is None:
         return None
-    runs_commands = () if schedule.spec.dump is None else ((Need(Access.OPERATE, "containers:exec"),),)
+    runs_commands = () if schedule.spec.dump is None else ((RequiredPermission(Access.OPERATE, "containers:exec"),),)
     return Delegate(
         kind="backup-schedule",
         key=key,
         namespace=state.volumes[schedule.spec.volume].namespace,
         resource=f"volume/{schedule.spec.volume}",
-        needs=((Need(Access.OPERATE, "volumes:update"),), *runs_commands),
+        needs=((RequiredPermission(Access.OPERATE, "volumes:update"),), *runs_commands),
         uses_power=_reaches_node(schedule.spec),
     )
 
@@ -157,7 +161,7 @@ def describe_image_updates(state: State, spec: AppSpec) -> Delegate | None:
         resource=f"app/{spec.name}",
         needs=_need_writes("apps", "deployments"),
         is_exposed=rolls_out,
-        uses_power=rolls_out and has_power(state, spec),
+        uses_power=rolls_out and has_node_privileges(state, spec),
     )
 
 
@@ -172,7 +176,7 @@ def _describe_export(state: State, key: str) -> Delegate | None:
     endpoint = state.settings.get(f"{key}.endpoint")
     if key not in EXPORTS or endpoint is None or not endpoint.value:
         return None
-    needs = ((Need(Access.ADMIN, "cluster:update"),),)
+    needs = ((RequiredPermission(Access.ADMIN, "cluster:update"),),)
     return Delegate(kind="export", key=key, namespace=None, resource=f"export/{key}", needs=needs)
 
 

@@ -161,7 +161,7 @@ def find_local_point(state: State, undone: Sequence[StackDeploy]) -> LocalPoint 
         spread_s=spread_s if spread_s > POINT_FREEZE_S and len(snapshots) > 1 else 0.0,
         snapshots=snapshots,
         missing={short(volume): reason for volume, reason in sorted(missing.items())},
-        is_complete=bool(snapshots) and not any(each.may_mean(short(name)) for each in mounts for name in missing),
+        is_complete=bool(snapshots) and not any(each.may_refer_to(short(name)) for each in mounts for name in missing),
         deploy=first.deploy,
     )
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus
-from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MOST_RESTARTS
+from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MAX_RESTARTS
 from consensus.model.job import Job
 from consensus.model.namespace import short
 from consensus.model.node import Node
@@ -24,8 +24,8 @@ from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployS
 from consensus.model.strategy import RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.model.wait import AwaitsApps
-from consensus.queries.deadline import find_deadline_s, find_patience_s
-from consensus.queries.drain import map_staying
+from consensus.queries.deadline import find_deadline_s, find_progress_timeout_s
+from consensus.queries.drain import map_unmovable_replicas
 from consensus.queries.endings import describe_failed_dependency, find_failed_dependency, has_ended, was_one_shot
 from consensus.queries.first_start import choose_watch_s
 from consensus.queries.followed_apps import awaits_restart
@@ -36,12 +36,12 @@ from consensus.queries.stack_deploys import find_checkpoint, find_row, is_down, 
 from consensus.store import lookups
 from consensus.store.state import State
 
-PROOF_S, PROOF_AFTER_RESTART_S = 3.0, 10.0
+MIN_UPTIME_S, MIN_UPTIME_AFTER_RESTART_S = 3.0, 10.0
 """How long a container must run before it counts as started: without a health check, and after a restart.
 
 Failing programs usually exit immediately. The restart backoff is reset after a run of ten seconds.
 """
-OUTAGE_PATIENCE_S = 60.0
+OUTAGE_TIMEOUT_S = 60.0
 """How long a deploy waits for the lost node of its migration while a service is down.
 
 A rollback would bring the service back. A daemon restart takes less time than this.
@@ -69,7 +69,7 @@ class ServiceProgress(Struct, frozen=True, kw_only=True):
     due_at_s: float = math.inf
 
 
-class _Clock(Struct, frozen=True):
+class _DeployTimes(Struct, frozen=True):
     """The times against which a deploy's progress is evaluated, in Unix seconds.
 
     Attributes:
@@ -90,7 +90,9 @@ def observe_services(state: State, row: StackDeploy, now_s: float, watch_s: floa
         (each, app) for each in changes if each.kind == "app" and (app := find_row(state, "apps", row.stack, each.name))
     ]
     jobs = [job for each in changes if each.kind == "job" and (job := find_row(state, "jobs", row.stack, each.name))]
-    clock = _Clock(now_s, watch_s, max([row.step_at_s, *(_find_calm_s(state, app, each) for each, app in apps)]))
+    clock = _DeployTimes(
+        now_s, watch_s, max([row.step_at_s, *(_find_rollout_end_s(state, app, each) for each, app in apps)])
+    )
     return [
         *(_observe_app(state, row, change, app, clock) for change, app in apps),
         *(found for job in jobs if (found := _observe_job(state, job))),
@@ -108,7 +110,7 @@ def _list_watched(state: State, row: StackDeploy) -> Iterator[ObjectChange]:
                 yield restored.get(name) or ObjectChange(kind="app", name=name, change="none")
 
 
-def _find_calm_s(state: State, app: App, change: ObjectChange) -> float:
+def _find_rollout_end_s(state: State, app: App, change: ObjectChange) -> float:
     rollout = state.deployments.get(change.deployment_id)
     if rollout is not None:
         return math.inf if rollout.status is DeploymentStatus.IN_PROGRESS else rollout.completed_at_s or 0.0
@@ -133,9 +135,11 @@ def _observe_job(state: State, job: Job) -> ServiceProgress | None:
     return replace(seen, state="failed", message=run.message or run.status.value, culprits=tuple(attempts[-1:]))
 
 
-def _observe_app(state: State, row: StackDeploy, change: ObjectChange, app: App, clock: _Clock) -> ServiceProgress:
+def _observe_app(
+    state: State, row: StackDeploy, change: ObjectChange, app: App, clock: _DeployTimes
+) -> ServiceProgress:
     tasks = [task for task in state.list_app_tasks(app.name) if not state.is_on_standby(task)]
-    staying = map_staying(state, app, tasks)
+    staying = map_unmovable_replicas(state, app, tasks)
     successors = set(staying.values())
     replicas = [task for task in tasks if task.wanted and task.id not in successors]
     migrates = is_migration(state, app)
@@ -162,14 +166,14 @@ def _observe_app(state: State, row: StackDeploy, change: ObjectChange, app: App,
         return replace(seen, state="failed", message=describe_failed_dependency(ended), culprits=(ended,))
     if why := app.spec.replicas and not working and explain_unrunnable_image(state, app.spec):
         return replace(seen, state="failed", message=why)
-    if lost := [task for task in replicas if _is_lost(task, app.spec, clock, migrates=migrates)]:
+    if lost := [task for task in replicas if _has_failed_permanently(task, app.spec, clock, migrates=migrates)]:
         return replace(seen, state="failed", message=_explain(lost), culprits=tuple(lost))
     # A lost node never confirms that its containers have stopped.
     stopping = [task for task in tasks if not task.wanted and _is_on_live_node(state, task)]
     has_no_node = app.spec.is_global and not app.spec.replicas and app.name not in state.stopped_apps
     if len(current) == len(replicas) == app.spec.replicas and not (stopping or has_no_node):
         watch_s = 0.0 if own is not None else choose_watch_s(app, clock.watch_s)
-        proven_at_s = max((_find_proven_at_s(task, app.spec, watch_s, clock.now_s) for task in current), default=0.0)
+        proven_at_s = max((_find_stable_at_s(task, app.spec, watch_s, clock.now_s) for task in current), default=0.0)
         if clock.now_s < proven_at_s:
             return replace(seen, message="starting", due_at_s=proven_at_s)
         word = "stopped" if not current else "completed" if all(task.has_completed for task in current) else "running"
@@ -187,9 +191,9 @@ def _observe_lost_migration(
 
     Only a user can decide to run the migration again.
     """
-    patience_s = find_patience_s(state, app, app.spec.update_strategy or RollingUpdate())
+    patience_s = find_progress_timeout_s(state, app, app.spec.update_strategy or RollingUpdate())
     if row.mode == "atomic" and find_checkpoint(state, row) is not None and _has_outage(state, row):
-        patience_s = min(patience_s, OUTAGE_PATIENCE_S)
+        patience_s = min(patience_s, OUTAGE_TIMEOUT_S)
     due_at_s = node.status_since_s + patience_s
     message = f"its node {node.id} is lost, so its result is unknown"
     # The message of its rollout would replace this one.
@@ -216,10 +220,10 @@ def _observe_rollout(row: StackDeploy, rollout: Deployment, seen: ServiceProgres
 
 
 def _apply_deadline(
-    state: State, app: App, unready: Sequence[Task], seen: ServiceProgress, clock: _Clock
+    state: State, app: App, unready: Sequence[Task], seen: ServiceProgress, clock: _DeployTimes
 ) -> ServiceProgress:
     """Mark an app as failed if it has missed the progress deadline, by the same rule as for a rollout."""
-    if clock.calm_since_s == math.inf or any(_is_excused(state, task) for task in unready):
+    if clock.calm_since_s == math.inf or any(_is_exempt_from_deadline(state, task) for task in unready):
         return seen
     strategy, replicas = app.spec.update_strategy or RollingUpdate(), list_replicas(state, app)
     deadline_s = find_deadline_s(
@@ -228,11 +232,11 @@ def _apply_deadline(
     if clock.now_s < deadline_s:
         settled_s = clock.calm_since_s + LOOPS_FOR_S
         return replace(seen, due_at_s=min(deadline_s, settled_s if clock.now_s < settled_s else math.inf))
-    message = f"no progress for {find_patience_s(state, app, strategy):g} s: {seen.message}"
+    message = f"no progress for {find_progress_timeout_s(state, app, strategy):g} s: {seen.message}"
     return replace(seen, state="failed", message=message, culprits=tuple(unready))
 
 
-def _is_excused(state: State, task: Task) -> bool:
+def _is_exempt_from_deadline(state: State, task: Task) -> bool:
     """Return whether a replica is exempt from the deadline: it is pulling its image or its wait has its own limit."""
     if isinstance(task.wait, AwaitsApps) and any(each.name not in state.apps for each in task.wait.apps):
         return False
@@ -249,7 +253,7 @@ def _is_on_live_node(state: State, task: Task) -> bool:
     return node is not None and node.holds_tasks
 
 
-def _is_lost(task: Task, spec: AppSpec, clock: _Clock, *, migrates: bool) -> bool:
+def _has_failed_permanently(task: Task, spec: AppSpec, clock: _DeployTimes, *, migrates: bool) -> bool:
     """Return whether a replica has failed for good, so that there is no point in waiting for it."""
     status = task.status
     if task.has_completed or task.is_recycling:
@@ -266,7 +270,7 @@ def _is_lost(task: Task, spec: AppSpec, clock: _Clock, *, migrates: bool) -> boo
     has_crashed = status.state is TaskState.FAILED or status.keeps_crashing or has_quit
     if not has_crashed or clock.calm_since_s == math.inf:
         return False
-    if status.unexpected_restarts >= (spec.restart.max_attempts or MOST_RESTARTS):
+    if status.unexpected_restarts >= (spec.restart.max_attempts or MAX_RESTARTS):
         return True
     # Earlier crashes may have had a cause that the deploy has removed.
     settled_s = max(clock.calm_since_s, task.created_at_s) + LOOPS_FOR_S
@@ -275,12 +279,12 @@ def _is_lost(task: Task, spec: AppSpec, clock: _Clock, *, migrates: bool) -> boo
     return status.unexpected_restarts >= LOOPS_FROM and status.started_at_s >= settled_s
 
 
-def _find_proven_at_s(task: Task, spec: AppSpec, watch_s: float, now_s: float) -> float:
+def _find_stable_at_s(task: Task, spec: AppSpec, watch_s: float, now_s: float) -> float:
     """Return when a replica will have run long enough to count as started."""
     if task.has_completed:
         return 0.0
     status = task.status
-    proof_s = PROOF_AFTER_RESTART_S if status.unexpected_restarts else 0.0 if spec.is_checked else PROOF_S
+    proof_s = MIN_UPTIME_AFTER_RESTART_S if status.unexpected_restarts else 0.0 if spec.is_checked else MIN_UPTIME_S
     # A clean exit does not reset the time at which the replica began to serve.
     since_s = min(find_serving_since_s(task, now_s), max(status.started_at_s or math.inf, task.created_at_s))
     return since_s + max(proof_s, watch_s)

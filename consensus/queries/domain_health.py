@@ -18,38 +18,40 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 
-def list_troubles(state: State, domain: str) -> list[Trouble]:
+def list_domain_problems(state: State, domain: str) -> list[Trouble]:
     """Return the problems of the domain's current routes: errors before slow responses, then by path and node."""
     row = state.domain_health.get(domain)
 
     def is_current(trouble: Trouble) -> bool:
         node, app = state.nodes.get(trouble.node_id), state.apps.get(trouble.app)
-        return node is not None and node.holds_tasks and app is not None and is_expected_to_answer(state, app, domain)
+        return node is not None and node.holds_tasks and app is not None and is_expected_to_respond(state, app, domain)
 
     troubles = filter(is_current, () if row is None else row.troubles)
     return sorted(troubles, key=lambda each: (each.is_slow, each.path, each.node_id))
 
 
-def is_expected_to_answer(state: State, app: App, domain: str) -> bool:
+def is_expected_to_respond(state: State, app: App, domain: str) -> bool:
     """Return whether the app should be serving the domain, and is not stopped or in maintenance."""
     is_stopped = app.name in state.stopped_apps or not (app.spec.replicas or app.spec.is_global)
     is_off = is_stopped or app.is_in_maintenance(domain) or state.is_suspended(app.spec.namespace)
     return not (is_off or is_closed(state, app.spec)) and app.name in state.apps_by_domain.get(domain, ())
 
 
-def list_lasting_troubles(state: State, app: str) -> Iterator[tuple[str, Trouble]]:
+def list_persistent_problems(state: State, app: str) -> Iterator[tuple[str, Trouble]]:
     """Yield (domain, problem) for each of the app's persistent problems, which users should be told about."""
-    for domain in state.find(lookups.TROUBLED_DOMAINS, app):
-        yield from ((domain, each) for each in list_troubles(state, domain) if each.app == app and each.is_lasting)
+    for domain in state.find(lookups.FAILING_DOMAINS_BY_APP, app):
+        yield from (
+            (domain, each) for each in list_domain_problems(state, domain) if each.app == app and each.is_lasting
+        )
 
 
-def list_blaming_troubles(state: State, deployment: Deployment) -> Iterator[tuple[str, Trouble]]:
+def list_deployment_problems(state: State, deployment: Deployment) -> Iterator[tuple[str, Trouble]]:
     """Yield (domain, problem) for each problem that began with the new replicas of `deployment`."""
     for domain in state.find(lookups.DOMAINS_BY_BLAMED_DEPLOYMENT, deployment.id):
-        yield from ((domain, each) for each in list_troubles(state, domain) if deployment.id in each.deployments)
+        yield from ((domain, each) for each in list_domain_problems(state, domain) if deployment.id in each.deployments)
 
 
-def describe_trouble(domain: str, trouble: Trouble) -> str:
+def describe_domain_problem(domain: str, trouble: Trouble) -> str:
     """Return a sentence such as ``shop.example.com/api fails: 37 of 40 requests got a status 5xx``."""
     return f"{domain}{trouble.path.rstrip('/')} {'is slow' if trouble.is_slow else 'fails'}: {trouble.reason}"
 

@@ -13,9 +13,9 @@ from consensus.model.node import Node
 from consensus.model.operation import Activity, Step
 from consensus.model.task import Task, TaskState
 from consensus.queries import migrations
-from consensus.queries.addresses import list_departing
+from consensus.queries.addresses import list_transferable_addresses
 from consensus.queries.claims import list_claims
-from consensus.queries.lost_replicas import omit_succeeded
+from consensus.queries.lost_replicas import omit_superseded
 from consensus.queries.operations import describe_wait, find_move_conflict, is_migration_task, list_node_conflicts
 from consensus.queries.stranded import describe_stranded
 from consensus.queries.volume_groups import list_task_groups
@@ -30,7 +30,7 @@ from consensus.queries.writers import list_single_writer_volumes
 from consensus.store.state import State
 
 
-class Remaining(Struct, frozen=True):
+class DrainItem(Struct, frozen=True):
     """A task or other resource that is still on a draining node, with the reason.
 
     `blocked` means that it will not leave without a user's action. `pinned` means that the cause is its data on this
@@ -55,7 +55,7 @@ class DrainProgress(Struct, frozen=True):
     """The items that remain on a draining node, out of the `total` that it had when the drain began."""
 
     total: int
-    remaining: list[Remaining]
+    remaining: list[DrainItem]
 
 
 def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
@@ -66,7 +66,7 @@ def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
     remaining = [_explain_remaining(state, task) for task in tasks]
     mounted = {name for task in tasks for group in list_task_groups(state, task) for name in group.keys}
     remaining += [
-        Remaining("", "", hold.message, hold.blocked, hold.pinned, hold.volume)
+        DrainItem("", "", hold.message, hold.blocked, hold.pinned, hold.volume)
         for hold in list_holds(state, node.id)
         if hold.volume not in mounted
     ]
@@ -76,8 +76,8 @@ def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
         is_here = any(task.app == claim.id for task in tasks)
         if not is_here and claim not in named:
             volume = min(claim.scope.volumes, default="")
-            remaining.append(Remaining("", "", describe_wait(claim), volume=volume, stack=claim.stack))
-    remaining += [_explain_address(state, row) for row in list_departing(state, node.id)]
+            remaining.append(DrainItem("", "", describe_wait(claim), volume=volume, stack=claim.stack))
+    remaining += [_explain_address(state, row) for row in list_transferable_addresses(state, node.id)]
     return DrainProgress(max(node.drained_tasks, len(remaining)), remaining)
 
 
@@ -93,16 +93,16 @@ def omit_waiting_successors(state: State, tasks: Collection[Task]) -> list[Task]
     Such successors block the drain, but are not a failure of their app. A replica on a lost node is represented by its
     successor.
     """
-    tasks = omit_succeeded(state, tasks)
+    tasks = omit_superseded(state, tasks)
     draining = {node.id for node in state.nodes.values() if node.draining and node.holds_tasks}
     served = {(task.app, task.slot, task.revision) for task in tasks if task.node_id in draining and task.serving}
     return [task for task in tasks if task.node_id is not None or (task.app, task.slot, task.revision) not in served]
 
 
-def map_staying(state: State, app: App, tasks: Collection[Task]) -> dict[str, str]:
+def map_unmovable_replicas(state: State, app: App, tasks: Collection[Task]) -> dict[str, str]:
     """Map each up-to-date replica that a drain cannot move to its unschedulable successor, by task id."""
     current = [task for task in tasks if (task.revision, task.generation) == (app.revision, app.generation)]
-    waiting = {task.slot: task.id for task in current if task.wanted and task.lacks_place}
+    waiting = {task.slot: task.id for task in current if task.wanted and task.is_unschedulable}
     serving = (task for task in current if task.slot in waiting and task.wanted and state.serves(task))
     return {task.id: waiting[task.slot] for task in serving if state.nodes[str(task.node_id)].draining}
 
@@ -123,7 +123,7 @@ def is_held(state: State, app: App, task: Task, available: int) -> bool:
     once = app.spec.keep_lost or any(
         not volume.is_bound for volume in list_single_writer_volumes(state, app, state.resolve_spec(task))
     )
-    return once and state.serves(task) and available <= app.spec.least_available
+    return once and state.serves(task) and available <= app.spec.min_available_count
 
 
 def waits_for_handover(state: State, app: App, task: Task) -> bool:
@@ -152,33 +152,33 @@ def _stays_for_data(state: State, app: App, task: Task) -> bool:
     """Return whether a drain leaves the task running if its successor finds no node."""
     if app.spec.is_global or app.spec.keep_lost or app.rollout or task.revision != app.revision:
         return False
-    return task.status.state is TaskState.RUNNING and count_available(state, app) <= app.spec.least_available
+    return task.status.state is TaskState.RUNNING and count_available(state, app) <= app.spec.min_available_count
 
 
-def _explain_address(state: State, row: FloatingAddress) -> Remaining:
+def _explain_address(state: State, row: FloatingAddress) -> DrainItem:
     alert = state.alerts.get(AlertKind.ADDRESS_STUCK.id_of(row.address))
     message = f"floating address {row.address} is moving" if alert is None else alert.message
-    return Remaining("", "", message, blocked=alert is not None, address=row.address)
+    return DrainItem("", "", message, blocked=alert is not None, address=row.address)
 
 
-def _explain_remaining(state: State, task: Task) -> Remaining:
+def _explain_remaining(state: State, task: Task) -> DrainItem:
     if not task.wanted:
-        return Remaining(task.id, task.app, "stops")
+        return DrainItem(task.id, task.app, "stops")
     if (group := find_carrying_group(state, task)) is not None:
         hold = explain_move(state, group)
-        return Remaining(task.id, task.app, hold.message, hold.blocked, hold.pinned, hold.volume)
+        return DrainItem(task.id, task.app, hold.message, hold.blocked, hold.pinned, hold.volume)
     app = state.apps.get(task.app)
     if (app is not None and awaits_migration(state, app, task)) or outlasts_drain(state, task):
         stack = state.resolve_spec(task).namespace
         claims = list_claims(state, stack, [Activity.MIGRATION])
         advice = next((f" (`{each.cancel}` ends it)" for each in claims if each.id == task.app), "")
-        return Remaining(task.id, task.app, f"it is a migration, which runs to completion{advice}", stack=stack)
+        return DrainItem(task.id, task.app, f"it is a migration, which runs to completion{advice}", stack=stack)
     if app is not None and app.rollout and state.nodes[str(task.node_id)].interrupted.get(app.name) == app.rollout:
-        return Remaining(task.id, task.app, f"its deployment {app.rollout} finishes first")
+        return DrainItem(task.id, task.app, f"its deployment {app.rollout} finishes first")
     if state.is_initializing(task):
-        return Remaining(task.id, task.app, explain_initializing(state, task), blocked=task.failing)
+        return DrainItem(task.id, task.app, explain_initializing(state, task), blocked=task.failing)
     if app is not None and _stays_for_data(state, app, task) and (reason := describe_stranded(state, task)):
-        return Remaining(task.id, task.app, reason, blocked=True, pinned=True)
+        return DrainItem(task.id, task.app, reason, blocked=True, pinned=True)
     successors = [
         other
         for other in state.list_app_tasks(task.app)
@@ -186,16 +186,16 @@ def _explain_remaining(state: State, task: Task) -> Remaining:
     ]
     for successor in successors:
         if successor.node_id is None and successor.placement_message:
-            return Remaining(
+            return DrainItem(
                 task.id, task.app, f"its replacement fits on no node: {successor.placement_message}", blocked=True
             )
-        return Remaining(task.id, task.app, f"its replacement {successor.id} is not healthy yet")
+        return DrainItem(task.id, task.app, f"its replacement {successor.id} is not healthy yet")
     if app is not None and is_held(state, app, task, count_available(state, app)):
         reason = (
             f"it must not run twice and so would stop first, but min_available ({app.spec.min_available}) does not"
             " allow that; more replicas, a lower min_available, or a restart of the app move it"
         )
-        return Remaining(task.id, task.app, reason, blocked=True)
+        return DrainItem(task.id, task.app, reason, blocked=True)
     # Replicas move one at a time.
-    is_behind_blocked = app is not None and bool(map_staying(state, app, state.list_app_tasks(app.name)))
-    return Remaining(task.id, task.app, "waits for its turn", blocked=is_behind_blocked)
+    is_behind_blocked = app is not None and bool(map_unmovable_replicas(state, app, state.list_app_tasks(app.name)))
+    return DrainItem(task.id, task.app, "waits for its turn", blocked=is_behind_blocked)

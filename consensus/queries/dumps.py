@@ -10,7 +10,7 @@ from consensus.model.app import App
 from consensus.model.backup import BackupSpec, Dump, DumpApproval
 from consensus.model.host_access import TRUST_LABEL, host_access, is_delegated, is_open_to_roles
 from consensus.model.mounts import BindMount
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
@@ -26,7 +26,7 @@ def map_apps(state: State, volume: str) -> dict[str, App]:
         for key in sorted(users.union(state.find_mounting("apps", [volume])))
         if (app := state.apps.get(key)) is not None
         and app.spec.namespace == state.volumes[volume].namespace
-        and (key in users or any(mount.may_mean(volume) for mount in app.spec.all_volumes))
+        and (key in users or any(mount.may_refer_to(volume) for mount in app.spec.all_volumes))
     }
 
 
@@ -48,7 +48,7 @@ def list_replicas(state: State, volume: str, app: str | None) -> list[Task]:
     return [task for task in state.list_volume_users(volume) if task.app == owner.name and task.wanted and not task.run]
 
 
-def list_powers(state: State, spec: WorkloadSpec) -> set[str]:
+def list_node_privileges(state: State, spec: WorkloadSpec) -> set[str]:
     """Return the spec's node-level privileges as strings, such as ``privileged`` or ``binds /etc``."""
     powers = set()
     for path, value in host_access(spec).items():
@@ -71,9 +71,9 @@ def explain_unapproved(state: State, schedule: BackupSpec, task: Task) -> str:
         return f"container {task.id} is gone"
     spec, node = state.resolve_spec(task), state.nodes.get(task.node_id or "")
     approval = schedule.approval or DumpApproval()
-    argument = in_command(schedule.name, state.volumes[schedule.volume].namespace)
+    argument = format_for_command(schedule.name, state.volumes[schedule.volume].namespace)
     advice = f"an admin can allow that with `hivemind volume backup-schedule update {argument} --approve`"
-    if not is_delegated(spec) and (added := list_powers(state, spec) - set(approval.powers)):
+    if not is_delegated(spec) and (added := list_node_privileges(state, spec) - set(approval.powers)):
         return (
             f"app {short(spec.name)!r} has more access to its node than the schedule was written for"
             f" ({', '.join(sorted(added)[:5])}): {advice}"

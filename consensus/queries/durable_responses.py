@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from consensus.model.app import App
 from consensus.model.namespace import short
 from consensus.model.volume_group import SYNC_INTERVAL_S, VolumeGroup
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.databases import explain_unconfirmed, list_volume_databases
 from consensus.queries.volume_groups import find_owners, merge_policies
 from consensus.store import lookups
@@ -96,7 +96,7 @@ def explain_out_of_sync(state: State, group: VolumeGroup) -> str:
     name = short(group.volumes[0])
     if not group.mirrors:
         return f"volume {name} has no replica on another node"
-    reachable = [node_id for node_id in group.mirror_ids if not is_away(state, node_id)]
+    reachable = [node_id for node_id in group.mirror_ids if not is_lost_or_removed(state, node_id)]
     if not reachable:
         return f"node {group.mirror_ids[0]}, which has the replica of volume {name}, is down"
     if all(explain_missing_writes(state, group, node_id) for node_id in reachable):

@@ -12,7 +12,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Deployment, DeploymentStatus
-from consensus.model.findings import MOST_RESTARTS
+from consensus.model.findings import MAX_RESTARTS
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.stack_deploy import MigrationStatus, StackDeployStatus
@@ -43,7 +43,7 @@ def count_replicas_at_start(state: State, app: App) -> int:
 def has_ended(task: Task) -> bool:
     """Return whether the replica will never serve: it has exited for good, cannot start, or keeps crashing."""
     status = task.status
-    is_stuck = status.started_at_s is None or status.unexpected_restarts >= MOST_RESTARTS
+    is_stuck = status.started_at_s is None or status.unexpected_restarts >= MAX_RESTARTS
     return status.final or (status.state is TaskState.FAILED and is_stuck)
 
 
@@ -78,14 +78,14 @@ def is_one_shot(state: State, app: App, spec: AppSpec) -> bool:
 def must_complete(state: State, app: App) -> bool:
     """Return whether another app or a job waits for this app to complete, or it is a deploy's migration."""
     # An app remains a migration until it ends, even if the update that waits for it is aborted.
-    if any(each.revision == get_coming_revision(state, app) for each in list_tracked_runs(state, app)):
+    if any(each.revision == get_next_revision(state, app) for each in list_tracked_runs(state, app)):
         return True
     for job in state.get_members(lookups.JOBS_BY_DEPENDENCY, app.name):
         if any((each.app, each.condition) == (app.name, "completed") for each in state.jobs[job].spec.depends_on):
             return True
     names = {name for name, _ in state.specs_by_awaited_app.get(app.name, ())}
     others = (state.apps[name] for name in names if name in state.apps)
-    specs = (_get_spec(state, other, get_coming_revision(state, other)) for other in others)
+    specs = (_get_spec(state, other, get_next_revision(state, other)) for other in others)
     return any(app.name in list_awaited_completions(spec) for spec in specs)
 
 
@@ -123,7 +123,7 @@ def keeps_old_revision(state: State, app: App, revision: int) -> bool:
     return any(
         awaited.condition == "completed"
         for each in (app, *list_awaited_apps(state, app, deployment.new_revision))
-        for awaited in list_awaited(state, each.name, get_coming_revision(state, each))
+        for awaited in list_awaited(state, each.name, get_next_revision(state, each))
     )
 
 
@@ -148,7 +148,7 @@ def _find_later_migration(state: State, app: App | None, dependency: Dependency)
         migration = row.migrations.get(name)
         if migration is None or row.rollback_changes is not None or name in row.overridden:
             continue
-        if migration.status is MigrationStatus.SUCCEEDED or migration.revision == get_coming_revision(state, other):
+        if migration.status is MigrationStatus.SUCCEEDED or migration.revision == get_next_revision(state, other):
             continue
         if row.follows_restore and row.status is StackDeployStatus.QUEUED:
             continue
@@ -175,7 +175,7 @@ def list_awaited_apps(state: State, app: App, revision: int) -> list[App]:
         for awaited in list_awaited(state, *unvisited.pop()):
             if awaited.name not in found and awaited.name in state.apps:
                 found[awaited.name] = state.apps[awaited.name]
-                unvisited.append((awaited.name, get_coming_revision(state, found[awaited.name])))
+                unvisited.append((awaited.name, get_next_revision(state, found[awaited.name])))
     return list(found.values())
 
 
@@ -192,7 +192,7 @@ def list_indirect_dependencies(state: State, names: Iterable[str]) -> Iterator[D
     while unvisited:
         if (app := state.apps.get(unvisited.pop())) is None:
             continue
-        for dependency in _get_spec(state, app, get_coming_revision(state, app)).depends_on:
+        for dependency in _get_spec(state, app, get_next_revision(state, app)).depends_on:
             yield dependency
             if dependency.app not in seen:
                 seen.add(dependency.app)
@@ -233,10 +233,10 @@ def measure_dependency(state: State, dependency: Dependency, *, awaits_updates: 
     app = state.apps.get(dependency.app)
     if app is None:
         return AwaitedApp(dependency.app)
-    tasks, needed = _list_replicas(state, app), app.spec.least_available
+    tasks, needed = _list_replicas(state, app), app.spec.min_available_count
     if dependency.condition == "completed":
         # The run of the last migration says nothing about the next one.
-        revision = get_coming_revision(state, app)
+        revision = get_next_revision(state, app)
         tasks = [task for task in tasks if task.revision == revision and task.generation == app.generation]
     elif awaits_updates and (update := _find_automatic_replacement(state, app)) is not None:
         # The old replicas are about to stop, and many programs exit if their database is down when they start.
@@ -280,7 +280,7 @@ def _find_automatic_replacement(state: State, app: App) -> Deployment | None:
     return deployment if isinstance(deployment.strategy, RollingUpdate | Simple) and not deployment.in_place else None
 
 
-def get_coming_revision(state: State, app: App) -> int:
+def get_next_revision(state: State, app: App) -> int:
     deployment = _find_forward_deployment(state, app)
     return app.revision if deployment is None else deployment.new_revision
 

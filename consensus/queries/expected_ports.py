@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from consensus.log.features import INFERRED_PORTS
 from consensus.model.app_spec import STACK_LABEL, AppSpec
-from consensus.model.findings import MOST_RESTARTS, FindingKind
+from consensus.model.findings import MAX_RESTARTS, FindingKind
 from consensus.model.task import Task, TaskState
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.store import lookups
@@ -68,7 +68,7 @@ def find_expected_ports(state: State, task: Task) -> ExpectedPorts | None:
 def awaits_inferred_port(task: Task) -> bool:
     """Return whether the replica is not serving only because its node is waiting for an inferred port."""
     status = task.status
-    runs = task.wanted and status.state is TaskState.RUNNING and status.restart_count < MOST_RESTARTS
+    runs = task.wanted and status.state is TaskState.RUNNING and status.restart_count < MAX_RESTARTS
     return runs and status.find(FindingKind.INFERRED_PORT) is not None
 
 

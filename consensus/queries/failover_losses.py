@@ -12,7 +12,7 @@ from consensus.model.namespace import qualified, short
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
-_MOST_NAMED = 5
+_MAX_NAMED = 5
 
 
 def name_alert_subject(namespace: str) -> str:
@@ -45,9 +45,9 @@ def describe_losses(copies: Sequence[KeptCopy]) -> str:
     namespace = copies[0].namespace
     named = [
         f"copy {copy.id} of volume {short(copy.volume)} on node {copy.node_id} ({describe_comparison(copy)})"
-        for copy in copies[:_MOST_NAMED]
+        for copy in copies[:_MAX_NAMED]
     ]
-    named += [f"and {len(copies) - _MOST_NAMED} more"] if copies[_MOST_NAMED:] else []
+    named += [f"and {len(copies) - _MAX_NAMED} more"] if copies[_MAX_NAMED:] else []
     argument = f"{copies[0].id if len(copies) == 1 else 'ID'} -n {namespace}"
     results = [copy.comparison for copy in copies if copy.comparison is not None]
     steps = []

@@ -78,4 +78,4 @@ def _is_done(state: State, name: str) -> bool:
     if any(task.revision != app.revision or task.generation < app.generation for task in tasks):
         return False
     up = sum(state.serves(task) or task.status.state is TaskState.COMPLETED for task in tasks)
-    return up >= app.spec.least_available
+    return up >= app.spec.min_available_count

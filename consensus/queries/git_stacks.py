@@ -41,7 +41,7 @@ def find_last_result(state: State, pipeline: Pipeline) -> PipelineRun | None:
     return next((run for run in list_newest_runs(state, pipeline) if run.status in results), None)
 
 
-def find_wanted_run(state: State, pipeline: Pipeline) -> PipelineRun | None:
+def find_desired_run(state: State, pipeline: Pipeline) -> PipelineRun | None:
     """Return the newest run with a known commit, excluding rollbacks. The stack should be running that commit."""
     runs = (run for run in list_newest_runs(state, pipeline) if run.reason != "rollback")
     return next((run for run in runs if run.commit is not None and run.commit.hash), None)

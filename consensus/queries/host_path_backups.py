@@ -6,9 +6,9 @@ from collections import defaultdict
 
 from consensus.model.backup_policy import StackBackup
 from consensus.model.backup_selection import split_choice
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.node import strip_id_suffix
-from consensus.queries.copy_records import is_away, is_member
+from consensus.queries.copy_records import is_lost_or_removed, is_member
 from consensus.queries.owners import may_change_nodes
 from consensus.queries.restores import list_workloads
 from consensus.store.state import State
@@ -24,13 +24,13 @@ def map_mounted(state: State, stack: str) -> dict[str, set[str]]:
     nodes: dict[str, set[str]] = defaultdict(set)
     for volume in (state.volumes[key] for key in list_keys(state, "volumes", stack)):
         if volume.type == "hostpath" and volume.path:
-            nodes[normal(volume.path)].update(filter(None, [volume.node_id]))
-            nodes[normal(volume.path)].update(
+            nodes[normalize_path(volume.path)].update(filter(None, [volume.node_id]))
+            nodes[normalize_path(volume.path)].update(
                 each.node_id for each in state.list_volume_users(volume.name) if each.node_id
             )
     for spec in list_workloads(state, stack):
         for path in spec.host_paths:
-            nodes[normal(path)].update(each.node_id for each in state.list_app_tasks(spec.name) if each.node_id)
+            nodes[normalize_path(path)].update(each.node_id for each in state.list_app_tasks(spec.name) if each.node_id)
     return dict(nodes)
 
 
@@ -49,12 +49,12 @@ def find_holder(state: State, stack: str, choice: str, last: str = "") -> str:
         found = (
             sorted(map_mounted(state, stack).get(path, ()))
             or [node.id for node in members if node.id == last]
-            or [node.id for node in members if any(normal(k) == path and v for k, v in node.host_paths.items())]
+            or [node.id for node in members if any(normalize_path(k) == path and v for k, v in node.host_paths.items())]
             or [node.id for node in members]
         )
     if len(found) != 1:
         raise NoHolder(f"it may be on any of the nodes {', '.join(sorted(found)[:5])}: name one, as NODE:{path}")
-    if is_away(state, found[0]):
+    if is_lost_or_removed(state, found[0]):
         raise NoHolder(f"node {found[0]} is not available")
     return found[0]
 

@@ -13,7 +13,7 @@ import re
 from consensus.log.features import SAFE_RESTARTS
 from consensus.model.anonymous_volume import slot_key
 from consensus.model.namespace import short
-from consensus.model.task import HOLDER, Task
+from consensus.model.task import NETWORK_HOLDER, Task
 from consensus.queries.writers import list_single_writer_volumes
 from consensus.store.anonymous_volumes import find_slot_volumes
 from consensus.store.state import State
@@ -65,7 +65,7 @@ def map_engine_hostnames(state: State, app: str) -> dict[str, str]:
     found = {}
     # The serving replica of a slot is sorted last, so its hostname wins.
     for task in sorted(state.list_app_tasks(app), key=lambda task: (task.serving, task.created_at_s, task.id)):
-        engine_id = task.containers.get(HOLDER, task.status).engine_id
+        engine_id = task.containers.get(NETWORK_HOLDER, task.status).engine_id
         if engine_id and _ENGINE_ID.fullmatch(engine_id) and keeps_hostname(state, task):
             found[slot_key(task)] = engine_id[:_DIGITS]
     return found

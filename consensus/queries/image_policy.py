@@ -26,10 +26,10 @@ from consensus.model.strategy import Strategy
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 
-_SHOWN = 3
+_MAX_SHOWN = 3
 
 
-class Objection(Struct, frozen=True):
+class PolicyViolation(Struct, frozen=True):
     """A policy violation by an image. `blocks` is whether the image is refused, rather than only warned about."""
 
     policy: str
@@ -67,39 +67,41 @@ def filter_findings(policy: SecurityPolicy, findings: Iterable[Finding], now_s: 
     ]
 
 
-def find_objections(policy: SecurityPolicy, registry: str, scan: ImageScan | None, now_s: float) -> Iterator[Objection]:
+def find_violations(
+    policy: SecurityPolicy, registry: str, scan: ImageScan | None, now_s: float
+) -> Iterator[PolicyViolation]:
     """Yield the policy's violations by an image from `registry`. `scan` is the image's latest scan result."""
     allowed = [host.lower() for host in policy.allowed_registries]
     if allowed and registry not in allowed:
         text = f"its registry, {registry}, is not one of {', '.join(policy.allowed_registries)}"
-        yield Objection(policy.id, text, policy.enforce)
+        yield PolicyViolation(policy.id, text, policy.enforce)
     if scan is None:
         if policy.unscanned == "block":
-            yield Objection(policy.id, "it was not scanned", policy.enforce)
+            yield PolicyViolation(policy.id, "it was not scanned", policy.enforce)
         return
     found = filter_findings(policy, scan.findings, now_s)
     blocked_from = policy.blocked_from
     blocking = [] if blocked_from is None else [one for one in found if one.severity >= blocked_from]
     excess = blocking or [one for one in found if one.severity > policy.worst_allowed]
     if excess:
-        yield Objection(policy.id, describe_findings(excess), policy.enforce and bool(blocking))
+        yield PolicyViolation(policy.id, describe_findings(excess), policy.enforce and bool(blocking))
     if scan.unidentified is not None and scan.is_partial and policy.unscanned == "block":
         text = f"{scan.unidentified.describe()}; `hivemind image scan` says how to get the database"
-        yield Objection(policy.id, text, policy.enforce)
+        yield PolicyViolation(policy.id, text, policy.enforce)
 
 
 def describe_findings(findings: Sequence[Finding]) -> str:
     """Describe findings, as in "it has 12 vulnerabilities, such as CVE-2023-4911 (High)"."""
-    worst = sorted(findings, key=lambda one: (-one.severity, not one.fixable, one.id))[:_SHOWN]
+    worst = sorted(findings, key=lambda one: (-one.severity, not one.fixable, one.id))[:_MAX_SHOWN]
     names = ", ".join(f"{one.id} ({one.severity.word})" for one in worst)
     if len(findings) == 1:
         return f"it has the vulnerability {names}"
-    return f"it has {len(findings)} vulnerabilities{', such as' if len(findings) > _SHOWN else ':'} {names}"
+    return f"it has {len(findings)} vulnerabilities{', such as' if len(findings) > _MAX_SHOWN else ':'} {names}"
 
 
-def judge_images(
+def evaluate_images(
     state: State, images: Iterable[str], namespace: str, now_s: float, *, scans: Mapping[str, ImageScan] = {}
-) -> Iterator[tuple[str, Objection]]:
+) -> Iterator[tuple[str, PolicyViolation]]:
     """Yield (image, violation) for each violation of the policies of `namespace`.
 
     `scans` holds scan results that `state` may not have yet, by `scan_key`.
@@ -110,34 +112,34 @@ def judge_images(
         # An image that was pushed to the cluster also has a digest, but does not come from an external registry.
         registry = LOCAL if state.find_held_image(image, namespace) is not None else registry_of(image)
         for policy in policies:
-            for objection in find_objections(policy, registry, scan, now_s):
+            for objection in find_violations(policy, registry, scan, now_s):
                 yield image, objection
 
 
-def describe_objection(image: str, objection: Objection) -> str:
+def describe_violation(image: str, objection: PolicyViolation) -> str:
     """Format a policy violation as a message."""
     name, at, _ = image.partition("@")
     verb = "refuses" if objection.blocks else "warns of"
     return f"security policy {objection.policy!r} {verb} image {name if at else image}: {objection.text}"
 
 
-class Brought(Struct, frozen=True):
+class IntroducedImages(Struct, frozen=True):
     """The images that a command introduces to an app or job in `namespace`."""
 
     namespace: str
     images: list[str]
 
 
-def list_brought_images(state: State, command: AnyCommand) -> Iterator[Brought]:
+def list_introduced_images(state: State, command: AnyCommand) -> Iterator[IntroducedImages]:
     """Yield the images that must be checked against the policies when `command` is applied."""
     match command:
         case Batch():
             for part in command.commands:
-                yield from list_brought_images(state, part)
+                yield from list_introduced_images(state, part)
         case DeployApp(spec=spec) | CreateJob(spec=spec):
-            yield Brought(spec.namespace, list_images(spec))
+            yield IntroducedImages(spec.namespace, list_images(spec))
         case UpdateJob(spec=spec):
-            yield Brought(spec.namespace, find_new_images(state, spec.name, list_images(spec)))
+            yield IntroducedImages(spec.namespace, find_new_images(state, spec.name, list_images(spec)))
         case CreateDeployment(app=name, change=change, strategy=strategy):
             yield from _list_changed_images(state, name, change, strategy)
         case BeginMajorUpgrade(app=name, to=to):
@@ -147,7 +149,9 @@ def list_brought_images(state: State, command: AnyCommand) -> Iterator[Brought]:
             yield from _list_changed_images(state, deployment.app, deployment.change, deployment.strategy)
 
 
-def _list_changed_images(state: State, name: str, change: Change, strategy: Strategy | None) -> Iterator[Brought]:
+def _list_changed_images(
+    state: State, name: str, change: Change, strategy: Strategy | None
+) -> Iterator[IntroducedImages]:
     app = state.apps.get(name)
     if app is None:
         return
@@ -156,7 +160,7 @@ def _list_changed_images(state: State, name: str, change: Change, strategy: Stra
     else:
         own = [] if change.image is None else [pinned(change.image, change.image_digest)]
         images = [*own, *named_images(strategy)]
-    yield Brought(app.spec.namespace, find_new_images(state, name, images))
+    yield IntroducedImages(app.spec.namespace, find_new_images(state, name, images))
 
 
 def find_new_images(state: State, name: str, images: Iterable[str]) -> list[str]:

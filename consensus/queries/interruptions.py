@@ -13,8 +13,8 @@ from consensus.model.app import App
 from consensus.model.task import Health, Task
 from consensus.model.wait import AwaitsApps
 from consensus.queries.endings import is_stopped
-from consensus.queries.lost_replicas import is_on_lost_node, omit_succeeded
-from consensus.queries.volume_groups import foresee_failover_problem, has_lost_writer, list_task_groups
+from consensus.queries.lost_replicas import is_on_lost_node, omit_superseded
+from consensus.queries.volume_groups import has_lost_writer, list_task_groups, predict_failover_problem
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -34,7 +34,7 @@ def assess_availability(state: State, app: App) -> Availability:
     if is_switched_off(state, app):
         return Availability.DOWN
     # Without any task, the leader is about to create the successor.
-    if not tasks or any(_is_expected(state, app, task) for task in omit_succeeded(state, tasks)):
+    if not tasks or any(_is_expected_to_serve(state, app, task) for task in omit_superseded(state, tasks)):
         return Availability.INTERRUPTED
     return Availability.DOWN
 
@@ -78,11 +78,11 @@ def _is_failing_over(state: State, task: Task) -> bool:
     return any(each.failover is not None and not each.failover.problem and each.fence == "armed" for each in groups)
 
 
-def _is_expected(state: State, app: App, task: Task) -> bool:
+def _is_expected_to_serve(state: State, app: App, task: Task) -> bool:
     """Return whether the task, or its successor, will serve without a user's intervention."""
     groups = list_task_groups(state, task)
     if lost := [group for group in groups if group.failover is not None or has_lost_writer(state, group)]:
-        return not any(foresee_failover_problem(state, group) for group in lost)
+        return not any(predict_failover_problem(state, group) for group in lost)
     if is_on_lost_node(state, task):
         return task.serving
     if task.is_recycling:
@@ -94,7 +94,7 @@ def _is_expected(state: State, app: App, task: Task) -> bool:
     if isinstance(task.wait, AwaitsApps):
         return all(_may_come_up(state, each.name) for each in task.wait.apps)
     # A task stays marked unschedulable for a moment after the cause, its predecessor or the lost writer, is gone.
-    return not task.lacks_place or bool(app.rollout or groups)
+    return not task.is_unschedulable or bool(app.rollout or groups)
 
 
 def _may_come_up(state: State, name: str) -> bool:

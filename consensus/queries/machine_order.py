@@ -22,14 +22,14 @@ JOIN_WITHIN_S = 1200.0
 """A machine that has not joined within this time is deleted. Slow instance types take 5 minutes, and package mirrors
 may be slow.
 """
-MOST_SERVERS = 5
+MAX_JOIN_SERVERS = 5
 
 
 class UnreachableCluster(Exception):
     """New machines would be unable to reach any node. The message explains why."""
 
 
-def make_machine_order(
+def make_machine_request(
     state: State,
     name: str,
     spec: MachineSpec,
@@ -90,7 +90,7 @@ def list_reachable_nodes(state: State) -> list[Node]:
             f"new machines cannot reach this cluster: the addresses of its nodes are {addresses}."
             " Start the daemons with an --advertise that machines reach"
         )
-    return nodes[:MOST_SERVERS]
+    return nodes[:MAX_JOIN_SERVERS]
 
 
 def _is_loopback(address: str) -> bool:

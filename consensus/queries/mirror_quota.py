@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from consensus.model.tenant import NOTHING, Tenant, Use
+from consensus.model.tenant import NO_USAGE, Tenant, Use
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.volume_groups import (
     Mounted,
@@ -26,7 +26,7 @@ from consensus.store.tenancy import compute_volume_use, use_of_row, use_of_tenan
 
 def count_tenant_use(state: State, tenant: Tenant) -> Use:
     """Return the tenant's total usage for quota checks, counting every copy of each volume."""
-    further = NOTHING
+    further = NO_USAGE
     for name, copies in map_copies(state, frozenset(tenant.namespaces)).items():
         further += use_of_row(state, "volumes", name)[1].times(copies - 1)
     for name in _list_used_snapshots(state, frozenset(tenant.namespaces)):
@@ -46,7 +46,7 @@ def map_copies(state: State, namespaces: Collection[str]) -> dict[str, int]:
     asked = {name: copies for name in own if (copies := find_policy(state, name).copies) > 1}
     if not asked:
         return {}
-    companions = map_companions(list_mounted_with(state, asked, _list_coming(state, namespaces)))
+    companions = map_companions(list_mounted_with(state, asked, _list_upcoming_mounts(state, namespaces)))
     counts: dict[str, int] = {}
     for name, copies in asked.items():
         if counts.get(name, 1) < copies:
@@ -61,10 +61,10 @@ def _list_used_snapshots(state: State, namespaces: Collection[str]) -> set[str]:
     """
     if not state.storage_pools:
         return set()
-    return {name for name in state.find(lookups.AUTOMATIC_SNAPSHOTS, *namespaces) if _is_wanted(state, name)}
+    return {name for name in state.find(lookups.AUTOMATIC_SNAPSHOTS, *namespaces) if _is_in_use(state, name)}
 
 
-def _is_wanted(state: State, volume: str) -> bool:
+def _is_in_use(state: State, volume: str) -> bool:
     specs: list[WorkloadSpec] = [state.jobs[key].spec for key in state.find_mounting("jobs", [volume])]
     specs += (state.apps[key].spec for key in state.find_mounting("apps", [volume]))
     for name, revision in state.find_mounting("specs", [volume]):
@@ -79,7 +79,7 @@ def _is_wanted(state: State, volume: str) -> bool:
     return is_mounted or bool(state.list_backup_schedules(volume))
 
 
-def _list_coming(state: State, namespaces: Collection[str]) -> Iterator[Mounted]:
+def _list_upcoming_mounts(state: State, namespaces: Collection[str]) -> Iterator[Mounted]:
     """Yield the volumes that the new revisions of running deployments mount.
 
     They are counted up front, because a deployment's later steps are never refused.

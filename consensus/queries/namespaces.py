@@ -33,7 +33,7 @@ def map_namespaces(state: State, *tables: str) -> NamespaceOfKey:
     return home
 
 
-def check_reach(state: State, command: commands.AnyCommand, reach: Reach | None) -> Refusal | None:
+def check_scope(state: State, command: commands.AnyCommand, reach: Reach | None) -> Refusal | None:
     """Return a refusal if the command touches anything outside the user's permission scope, otherwise None."""
     if reach is None:
         return None

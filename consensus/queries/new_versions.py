@@ -21,7 +21,7 @@ from consensus.queries.database_passwords import find_following_server, is_outda
 from consensus.queries.stack_deploys import is_down
 from consensus.store.state import State
 
-_NOUNS = {"secrets": "secret", "config_files": "config"}
+_RESOURCE_TYPES = {"secrets": "secret", "config_files": "config"}
 PASSWORD_ATTEMPTS = 3
 """How many times the leader tries to deploy an app for one password. Each attempt restarts the server, so attempts are
 limited.
@@ -88,14 +88,14 @@ def waits_for_server(state: State, app: App) -> bool:
 
 
 def _describe(table: str, row: Versioned) -> str:
-    return f"{_NOUNS[table]} {short(row.name)} has version {row.version}"
+    return f"{_RESOURCE_TYPES[table]} {short(row.name)} has version {row.version}"
 
 
 def find_new_versions(state: State, app: App) -> NewVersions | None:
     """Return the new versions for which the leader will redeploy `app`, or None if there are none."""
     texts: dict[str, None] = {}
     since_s = 0.0
-    for table in _NOUNS:
+    for table in _RESOURCE_TYPES:
         rows = getattr(state, table)
         for mount in data_uses.list_data_mounts(app.spec, table):
             if awaits_version(state, app, table, mount):

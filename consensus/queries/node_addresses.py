@@ -14,11 +14,11 @@ _NODE_RANGES = (
     # Docker's default bridge, and the metadata servers of Alibaba, Azure and AWS that are not link-local.
     "172.17.0.0/16", "100.100.100.200/32", "168.63.129.16/32", "fd00:ec2::/32",
 )  # fmt: skip
-_ODD_ADDRESS = re.compile(r"(.*\.)?([0-9]+|0x[0-9a-f]*)")
+_NUMERIC_HOST = re.compile(r"(.*\.)?([0-9]+|0x[0-9a-f]*)")
 """Resolvers interpret names such as ``127.1`` and ``0x7f000001`` as IP addresses."""
 
 
-def is_of_node(state: State, host: str, *, at_port_of_apps: bool = False) -> bool:
+def is_node_address(state: State, host: str, *, at_port_of_apps: bool = False) -> bool:
     """Return whether `host`, an address or a name, is known to refer to a node or its local link.
 
     Names are not resolved. Set `at_port_of_apps` if the target port is one that nodes have opened for apps; the nodes'
@@ -28,7 +28,7 @@ def is_of_node(state: State, host: str, *, at_port_of_apps: bool = False) -> boo
     try:
         address = ipaddress.ip_address(host)
     except ValueError:
-        return host.rpartition(".")[2] == "localhost" or _ODD_ADDRESS.fullmatch(host) is not None
+        return host.rpartition(".")[2] == "localhost" or _NUMERIC_HOST.fullmatch(host) is not None
     text = str(getattr(address, "ipv4_mapped", None) or address)
     network = Network() if state.cluster is None else state.cluster.network
     # The first address of each overlay subnet belongs to its node.

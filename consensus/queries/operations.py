@@ -33,7 +33,7 @@ from consensus.queries.claims import (
     list_node_stacks,
     make_restore_scope,
 )
-from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
 from consensus.queries.data_holds import is_held
 from consensus.queries.reboots import find_running_reboot
 from consensus.queries.stack_deploys import is_migration, list_replicas
@@ -130,7 +130,7 @@ def list_node_conflicts(state: State, step: Step, node_id: str) -> list[Claim]:
 
     The list is empty for a lost node, because those operations cannot make progress there.
     """
-    if is_away(state, node_id):
+    if is_lost_or_removed(state, node_id):
         return []
     scope = Scope(nodes=frozenset([node_id]))
     claims = (each for stack in list_node_stacks(state, node_id) for each in list_conflicts(state, step, stack, scope))
@@ -163,7 +163,7 @@ def find_switch_conflict(state: State, step: Step, volume: str) -> Claim | None:
 
 def find_move_conflict(state: State, group: VolumeGroup) -> Claim | None:
     """Return the claim that prevents a volume group's move from stopping its tasks, or None."""
-    if group.is_stopping or _is_healing(state, group):
+    if group.is_stopping or _is_move_urgent(state, group):
         return None
     claims = list_conflicts(state, Step.MOVE, group.namespace, Scope(volumes=frozenset(group.volumes)))
     for claim in claims:
@@ -174,14 +174,14 @@ def find_move_conflict(state: State, group: VolumeGroup) -> Claim | None:
     return None
 
 
-def _is_healing(state: State, group: VolumeGroup) -> bool:
+def _is_move_urgent(state: State, group: VolumeGroup) -> bool:
     """Return whether a move is urgent, because the group's apps cannot run on its writer or are about to lose it."""
     writer = state.nodes.get(group.writer)
     if writer is None or writer.evacuated or (group.handover is not None and group.handover.reason == "shutdown"):
         return True
     if group.promotion is None or group.promotion.node_id != writer.id or list_placed_users(state, group):
         return False
-    return any(task.wanted and task.lacks_place and not task.run for task in list_group_tasks(state, group))
+    return any(task.wanted and task.is_unschedulable and not task.run for task in list_group_tasks(state, group))
 
 
 def find_restore_conflict(state: State, row: Restore) -> Claim | None:
@@ -204,7 +204,7 @@ def _has_lost_data(state: State, key: str) -> bool:
     if (volume := state.volumes.get(key)) is None or volume.node_id is None:
         return False
     copy = find_live_copy(state, key, volume.node_id)
-    return is_away(state, volume.node_id) or (copy is not None and copy.status == "missing")
+    return is_lost_or_removed(state, volume.node_id) or (copy is not None and copy.status == "missing")
 
 
 def find_rollout_conflict(state: State, rollout: Deployment) -> Claim | None:
@@ -256,7 +256,7 @@ def find_restart_conflict(state: State, app: App) -> Claim | None:
 
 
 def _may_await_restart(state: State, task: Task, migrates: bool) -> bool:
-    if task.node_id is None or is_away(state, task.node_id) or state.nodes[task.node_id].evacuated:
+    if task.node_id is None or is_lost_or_removed(state, task.node_id) or state.nodes[task.node_id].evacuated:
         return False
     return task.status.state <= TaskState.RUNNING if migrates else state.serves(task)
 

@@ -10,15 +10,15 @@ from collections.abc import Sequence
 
 from consensus.log.features import OWNERS
 from consensus.model.cluster_image import tagged
-from consensus.model.namespace import in_command, short, word
+from consensus.model.namespace import flatten_reference, format_for_command, short
 from consensus.model.ownership import DelegateKind, NodePower, Ownership, Person, make_ownership_id
 from consensus.model.pipeline import Pipeline
 from consensus.model.user import ApiKey, trace_lineage
-from consensus.queries.delegates import Delegate, find_acting_pipeline, find_delegate, has_power
+from consensus.queries.delegates import Delegate, find_acting_pipeline, find_delegate, has_node_privileges
 from consensus.queries.destinations import map_destinations
 from consensus.queries.provider_users import explain_lapse
 from consensus.rights import grants
-from consensus.rights.access import CHANGE_NODES, Need
+from consensus.rights.access import CHANGE_NODES, RequiredPermission
 from consensus.rights.grants import Grant
 from consensus.store import lookups
 from consensus.store.state import State
@@ -64,24 +64,24 @@ def explain_dead_key(state: State, person: Person, now_s: float) -> str:
     return ""
 
 
-def explain_absence(state: State, person: Person, now_s: float) -> str:
+def explain_inactive_user(state: State, person: Person, now_s: float) -> str:
     """Return why nothing may act for `person`, such as a deleted user or an expired key, or "" if all is well."""
     if person.user_id not in state.users:
         return f"user {person.user_id} was deleted"
     return explain_lapse(state, person.user_id, now_s) or explain_dead_key(state, person, now_s)
 
 
-def _allows(given: Sequence[Grant], need: Need, namespace: str | None) -> bool:
+def _allows(given: Sequence[Grant], need: RequiredPermission, namespace: str | None) -> bool:
     return all(grant.reach(need).holds(namespace) for grant in given)
 
 
 def may_change_nodes(state: State, person: Person | None, now_s: float) -> bool:
-    if person is None or explain_absence(state, person, now_s):
+    if person is None or explain_inactive_user(state, person, now_s):
         return False
     return _allows(list_grants(state, person), CHANGE_NODES, None)
 
 
-def is_powerful(delegate: Delegate, ownership: Ownership | None) -> bool:
+def is_privileged(delegate: Delegate, ownership: Ownership | None) -> bool:
     """Return whether the object relies on node-level privileges.
 
     If so, only users with those privileges may change what it runs. A pipeline gets them through an explicit grant. For
@@ -96,7 +96,7 @@ def is_powerful(delegate: Delegate, ownership: Ownership | None) -> bool:
 def is_guarded(state: State, pipeline: Pipeline) -> bool:
     """Return whether only users with node-level privileges may change what `pipeline` runs."""
     delegate = find_delegate(state, "pipeline", pipeline.name) if pipeline.preview_of is None else None
-    return delegate is not None and is_powerful(delegate, find_ownership(state, delegate))
+    return delegate is not None and is_privileged(delegate, find_ownership(state, delegate))
 
 
 def find_owner(state: State, kind: DelegateKind, key: str) -> Person | None:
@@ -111,7 +111,7 @@ def find_owner(state: State, kind: DelegateKind, key: str) -> Person | None:
     return None if ownership is None else ownership.owner
 
 
-def may_use_power(state: State, pipeline: Pipeline, now_s: float) -> bool:
+def may_use_node_privileges(state: State, pipeline: Pipeline, now_s: float) -> bool:
     """Return whether the runs of `pipeline` currently have node-level privileges."""
     # The files of a pull request are unreviewed, so they get no privileges even if the owner is an admin.
     if pipeline.preview_of is not None:
@@ -123,26 +123,26 @@ def may_use_power(state: State, pipeline: Pipeline, now_s: float) -> bool:
 
 def find_owner_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: float) -> str:
     """Return why the object may not act for its owner or for a user who set a destination, or "" if it may."""
-    owner, needs_power = ownership.owner, is_powerful(delegate, ownership)
+    owner, needs_power = ownership.owner, is_privileged(delegate, ownership)
     if owner is None:
         return "its owner was deleted"
     # A user whose login has lapsed may have left, so the same objects stop as when a user is deleted.
-    if (absence := explain_absence(state, owner, now_s)) and (
+    if (absence := explain_inactive_user(state, owner, now_s)) and (
         delegate.is_exposed or needs_power or owner.user_id not in state.users
     ):
         return absence
-    if lack := _explain_lack(state, delegate, owner):
+    if lack := _explain_missing_permission(state, delegate, owner):
         return f"its owner {lack}"
     for field, user_id in map_choosers(state, ownership).items():
         if not user_id:
             return f"the user who chose its {field} was deleted"
         person = Person(user_id=user_id)
-        if fault := explain_absence(state, person, now_s) or _explain_lack(state, delegate, person):
+        if fault := explain_inactive_user(state, person, now_s) or _explain_missing_permission(state, delegate, person):
             return f"{user_id} chose its {field}, and {fault}"
     return ""
 
 
-def _explain_lack(state: State, delegate: Delegate, person: Person) -> str:
+def _explain_missing_permission(state: State, delegate: Delegate, person: Person) -> str:
     given = list_grants(state, person)
     for choices in delegate.needs:
         if not any(_allows(given, need, delegate.namespace) for need in choices):
@@ -162,7 +162,7 @@ def find_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: fl
     if fault := find_owner_fault(state, delegate, ownership, now_s):
         return fault
     grantor = ownership.owner if ownership.node_power is None else ownership.node_power.by
-    if is_powerful(delegate, ownership) and not may_change_nodes(state, grantor, now_s):
+    if is_privileged(delegate, ownership) and not may_change_nodes(state, grantor, now_s):
         why = "was deleted" if grantor is None else "no longer has it"
         return f"it has power over nodes from {'a user' if grantor is None else grantor.user_id}, who {why}"
     return ""
@@ -179,13 +179,13 @@ def explain_stop(state: State, kind: DelegateKind, key: str, now_s: float) -> st
 
 
 def make_adoption_command(delegate: Delegate, ownership: Ownership) -> str:
-    name = delegate.key if delegate.namespace is None else in_command(delegate.key, delegate.namespace)
-    return f"hivemind owner set {delegate.kind} {name}{' --node-power' if is_powerful(delegate, ownership) else ''}"
+    name = delegate.key if delegate.namespace is None else format_for_command(delegate.key, delegate.namespace)
+    return f"hivemind owner set {delegate.kind} {name}{' --node-power' if is_privileged(delegate, ownership) else ''}"
 
 
 def name_subject(kind: DelegateKind, key: str) -> str:
     """Return the subject of the alert about a stopped object."""
-    return f"{kind}.{word(key)}"
+    return f"{kind}.{flatten_reference(key)}"
 
 
 def explain_guarded_image(state: State, namespace: str, image: str) -> str:
@@ -197,6 +197,6 @@ def explain_guarded_image(state: State, namespace: str, image: str) -> str:
             return f"pipeline {short(pipeline.name)!r} has power over nodes, and may run the image {tagged(image)}"
     for table, lookup in lookups.BY_IMAGE.items():
         for key in state.find(lookup, (namespace, tagged(image))):
-            if has_power(state, getattr(state, table)[key].spec):
+            if has_node_privileges(state, getattr(state, table)[key].spec):
                 return f"{short(key)!r} has power over its node, and runs the image {tagged(image)}"
     return ""

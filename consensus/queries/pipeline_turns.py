@@ -8,7 +8,7 @@ from consensus.store.state import State
 from consensus.store.tenancy import find_limited_tenant
 
 
-class Turns:
+class TenantRunSlots:
     """Tracks each tenant's run slot. A tenant with a CPU or memory quota may have one run using containers at a
     time.
     """

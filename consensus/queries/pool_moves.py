@@ -36,7 +36,7 @@ def _find_misplaced_volume(state: State, task: Task) -> str:
         return ""
     app, names = state.apps.get(task.app), [mount.name for mount in mounts]
     if app is not None and not task.run and not _is_first_start(state, app, task):
-        deployment = _find_unstarted(state, app)
+        deployment = _find_unstarted_rollout(state, app)
         is_new = deployment is not None and task.revision in deployment.new_revisions
         return _find_move_for_rollout(state, deployment, names) if deployment is not None and is_new else ""
     # The move stops all users of a volume group, including those that mount only its other volumes.
@@ -69,7 +69,7 @@ def rollout_awaits_move(state: State, app: App) -> bool:
 
     A move that was already in progress when the rollout began may take hours, so the rollout does not wait for it.
     """
-    deployment = _find_unstarted(state, app)
+    deployment = _find_unstarted_rollout(state, app)
     return deployment is not None and bool(_find_move_for_rollout(state, deployment, _list_volumes(state, app)))
 
 
@@ -92,13 +92,13 @@ def _began_before(group: VolumeGroup, at_s: float) -> bool:
 
 def find_move_failed_at_s(state: State, app: App) -> float:
     """Return the Unix time at which the move that the app was waiting for was abandoned, or 0 if there is none."""
-    if _find_unstarted(state, app) is None:
+    if _find_unstarted_rollout(state, app) is None:
         return 0.0
     setbacks = (group.setback for name in _list_volumes(state, app) if (group := find_group(state, name)))
     return max((each.at_s for each in setbacks if each is not None and each.reason == "pool"), default=0.0)
 
 
-def _find_unstarted(state: State, app: App) -> Deployment | None:
+def _find_unstarted_rollout(state: State, app: App) -> Deployment | None:
     """Return the app's rollout if none of its new replicas has been scheduled yet, otherwise None.
 
     A move that keeps failing therefore delays a rollout only once.
@@ -107,7 +107,7 @@ def _find_unstarted(state: State, app: App) -> Deployment | None:
     if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return None
     new = (task for task in state.list_app_tasks(app.name) if task.revision in deployment.new_revisions)
-    return None if any(task.node_id is not None or task.lacks_place for task in new) else deployment
+    return None if any(task.node_id is not None or task.is_unschedulable for task in new) else deployment
 
 
 def _list_volumes(state: State, app: App) -> set[str]:

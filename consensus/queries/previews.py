@@ -14,7 +14,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.pipeline import Pipeline, is_ref
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
-from consensus.model.preview import REMEMBERED_S, Preview, PreviewLink, PreviewSettings, PullRequest
+from consensus.model.preview import ENDED_PREVIEW_TTL_S, Preview, PreviewLink, PreviewSettings, PullRequest
 from consensus.model.quantity import duration_s
 from consensus.queries.domains import get_domain_ports
 from consensus.queries.git_stacks import find_stack_pipeline
@@ -24,7 +24,7 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 NEVER = float("inf")
-MOST_WAITING = 100
+MAX_WAITING = 100
 """The maximum number of waiting previews per stack. Anyone may be able to open pull requests, and each one takes a
 row.
 """
@@ -90,8 +90,8 @@ def find_step(state: State, preview: Preview, now_s: float) -> tuple[Step | None
         if not (state.find_preview_tenant(preview) and _has_containers(state, preview.id)):
             return Step.RELEASE, ""
     if preview.status == "ended":
-        return Step.FORGET if not preview.has_namespace and now_s >= preview.since_s + REMEMBERED_S else None, ""
-    reason = _WAITS_FOR_EARLIER if preview.has_namespace else _find_obstacle(state, preview)
+        return Step.FORGET if not preview.has_namespace and now_s >= preview.since_s + ENDED_PREVIEW_TTL_S else None, ""
+    reason = _WAITS_FOR_EARLIER if preview.has_namespace else _find_blocker(state, preview)
     if not reason:
         return Step.START, ""
     return None if reason == preview.message else Step.EXPLAIN, reason
@@ -99,7 +99,7 @@ def find_step(state: State, preview: Preview, now_s: float) -> tuple[Step | None
 
 def find_due_s(state: State, preview: Preview, now_s: float) -> float:
     """Return the next Unix time after `now_s` at which a step may become due without any other change."""
-    times_s = (find_expiry_s(state, preview) or preview.since_s + REMEMBERED_S, preview.retry_at_s)
+    times_s = (find_expiry_s(state, preview) or preview.since_s + ENDED_PREVIEW_TTL_S, preview.retry_at_s)
     return min((at_s for at_s in times_s if at_s > now_s), default=NEVER)
 
 
@@ -123,7 +123,7 @@ def find_login_namespace(state: State, namespace: str) -> str | None:
     return row.stack if row is not None and is_trusted else None
 
 
-def _find_obstacle(state: State, preview: Preview) -> str:
+def _find_blocker(state: State, preview: Preview) -> str:
     """Return why a preview cannot start now, or "" if it can."""
     settings, home = find_settings(state, preview.stack), state.find_tenant(preview.stack)
     assert settings is not None

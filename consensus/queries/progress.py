@@ -9,7 +9,7 @@ from consensus.model.app import App
 from consensus.model.deployment import Deployment, Share, shares
 from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.model.task import Task, TaskState
-from consensus.queries.deadline import CLOCK_SKEW_S, awaits_work, find_deadline_s, trust_time_s
+from consensus.queries.deadline import CLOCK_SKEW_S, awaits_work, find_deadline_s, plausible_time_s
 from consensus.queries.endings import has_ended, list_awaited_apps, must_complete
 from consensus.store.state import State
 
@@ -62,10 +62,10 @@ def find_serving_since_s(task: Task, wall_s: float) -> float:
 
     If that clock is wrong, return the task's creation time.
     """
-    return trust_time_s(task, task.serving_since_s, wall_s)
+    return plausible_time_s(task, task.serving_since_s, wall_s)
 
 
-def tolerates(deployment: Deployment) -> bool:
+def tolerates_failures(deployment: Deployment) -> bool:
     """Return whether the deployment continues despite failing replicas. An A/B test only drops the failing variant."""
     return deployment.strategy.failure_action == "continue" or is_still_testing(deployment)
 
@@ -99,7 +99,7 @@ def measure_progress(state: State, app: App, deployment: Deployment, wall_s: flo
     counted = len(current) - len(tasks) + sum(at_s <= wall_s for at_s in count_at_s)
     wanted = _count_new_wanted(app, deployment)
     down = sum(not task.serving for task in failing)
-    counted += down if tolerates(deployment) else min(down, _may_fail(deployment, wanted))
+    counted += down if tolerates_failures(deployment) else min(down, _count_allowed_failures(deployment, wanted))
     revision = deployment.new_revision if deployment.new_revisions else app.revision
     return Progress(
         wanted=wanted,
@@ -137,10 +137,10 @@ def is_within_ratio(state: State, app: App, deployment: Deployment) -> bool:
     if not deployment.strategy.max_failure_ratio or is_still_testing(deployment):
         return False
     failing = sum(task.failing for task in list_new_tasks(state, app, deployment) if not state.is_outdated(task))
-    return failing <= _may_fail(deployment, _count_new_wanted(app, deployment))
+    return failing <= _count_allowed_failures(deployment, _count_new_wanted(app, deployment))
 
 
-def _may_fail(deployment: Deployment, wanted: int) -> int:
+def _count_allowed_failures(deployment: Deployment, wanted: int) -> int:
     """Return how many of the `wanted` replicas `max_failure_ratio` allows to fail."""
     return int((deployment.strategy.max_failure_ratio or 0.0) * wanted + _ROUNDING)
 
@@ -165,7 +165,7 @@ def describe_failures(state: State, app: App, deployment: Deployment) -> str:
     return "; ".join(sorted(messages)[:3])
 
 
-def describe_hindrance(state: State, app: App, deployment: Deployment, seen: Progress) -> str:
+def describe_scheduling_blocker(state: State, app: App, deployment: Deployment, seen: Progress) -> str:
     """Explain why a new replica cannot be scheduled and what will happen next, or return "" if all have a node."""
     unplaced = seen.unplaced
     if unplaced is None:
@@ -174,10 +174,10 @@ def describe_hindrance(state: State, app: App, deployment: Deployment, seen: Pro
         return unplaced.placement_message
     strategy, replicas = deployment.strategy, max(1, app.spec.replicas)
     keeper = ""
-    if isinstance(strategy, RollingUpdate) and not strategy.stop_first and unplaced.lacks_place:
+    if isinstance(strategy, RollingUpdate) and not strategy.stop_first and unplaced.is_unschedulable:
         if not strategy.at_once(replicas)[1]:
             keeper = "max_unavailable"
-        elif app.spec.min_available is not None and app.spec.least_available >= app.spec.replicas:
+        elif app.spec.min_available is not None and app.spec.min_available_count >= app.spec.replicas:
             keeper = "min_available"
     held = f", and no old replica stops first, since {keeper} does not allow that" if keeper else ""
     until = format_utc(int(seen.deadline_at_s))

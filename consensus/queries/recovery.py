@@ -18,7 +18,7 @@ from consensus.log.features import RECOVERY_ADVICE
 from consensus.model.backup import BackupSchedule, DirectoryTarget, Target
 from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.database import ARCHIVE_PERIOD_S, Database
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import find_live_copy, list_kept_copies, suggest_promotion
 from consensus.queries.databases import list_volume_databases
@@ -33,7 +33,7 @@ the whole stack.
 If several have equally recent data, the earliest in this list is preferred.
 """
 _RANKS: dict[RecoveryKind, int] = {"archive": 2, "files": 1, "dump": 0, "point": -1}
-_MOST_KEPT_COPIES = 3
+_MAX_KEPT_COPIES = 3
 
 
 class Recovery(Struct, frozen=True, kw_only=True):
@@ -150,7 +150,7 @@ def format_archive_restore(database: str, namespace: str, *, to: str = "latest",
     The command works whether or not the server is running.
     """
     selection = f" --history {history}" if history else ""
-    return f"hivemind database restore {in_command(database, namespace)} --to {to}{selection} --replace"
+    return f"hivemind database restore {format_for_command(database, namespace)} --to {to}{selection} --replace"
 
 
 def suggest_restore(volume: Volume, recovery: Recovery | None) -> str:
@@ -192,7 +192,7 @@ def describe_missing(state: State, volume: Volume, node_id: str) -> str:
         f"use the copy on node {copy.node_id} with `hivemind volume kept restore {copy.id} {where}`"
         for copy in list_kept_copies(state, volume)
         if copy.found and not copy.is_partial
-    ][:_MOST_KEPT_COPIES]
+    ][:_MAX_KEPT_COPIES]
     if node_id == volume.node_id:
         if promotion := suggest_promotion(state, volume):
             ways.insert(0, promotion)

@@ -12,7 +12,7 @@ from consensus.store.state import State
 
 OWNER = "hivemind.app"
 """The label on a per-replica volume. Its value is the app's name without the namespace."""
-_LOOKED_AT = 500
+_MAX_CHECKED_REPLICAS = 500
 """How many replicas' volumes are checked when a command is applied, which must be fast. The scheduler checks all of
 them.
 """
@@ -32,7 +32,7 @@ def find_foreign_volume(state: State, spec: AppSpec, slot: int) -> str:
     return ""
 
 
-def list_coming_in_pool(state: State, spec: AppSpec, slot: int) -> list[str]:
+def list_pending_pooled_volumes(state: State, spec: AppSpec, slot: int) -> list[str]:
     """Return the not yet created volumes of replica number `slot` whose mounts request the storage pool."""
     asking = (
         each for each in spec.all_volumes if each.policy and (each.policy.pooled or (each.policy.copies or 1) > 1)
@@ -43,14 +43,14 @@ def list_coming_in_pool(state: State, spec: AppSpec, slot: int) -> list[str]:
 def make_owner_labels(state: State, name: str) -> dict[str, str]:
     """Return the labels that assign the volume `name` to the app whose replica would mount it, if there is one."""
     for key in state.find_mounting("apps", [name]):
-        if any(mount.per_replica and mount.may_mean(name) for mount in state.apps[key].spec.all_volumes):
+        if any(mount.per_replica and mount.may_refer_to(name) for mount in state.apps[key].spec.all_volumes):
             return {OWNER: short(key)}
     return {}
 
 
 def explain_taken_volume(state: State, spec: AppSpec, replicas: int) -> str:
     """Return an error if any of the `replicas` would mount a volume that does not belong to the app, otherwise ""."""
-    for slot in range(1, min(replicas, _LOOKED_AT) + 1) if spec.has_own_volumes else ():
+    for slot in range(1, min(replicas, _MAX_CHECKED_REPLICAS) + 1) if spec.has_own_volumes else ():
         if name := short(find_foreign_volume(state, spec, slot)):
             app = short(spec.name)
             return (

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL
 from consensus.model.backup_selection import overlaps
 from consensus.model.cluster_image import ClusterImage, ImageVersion
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.namespace import short
 from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
@@ -20,7 +20,7 @@ from consensus.model.stack_deploy import DeployAuthor, StackDeploy
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
 from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
@@ -102,7 +102,7 @@ def find_volume(state: State, stack: str, name: str) -> Volume | None:
 def has_data(state: State, volume: Volume | None) -> bool:
     """Return whether the volume has data on a reachable node."""
     copy = None if volume is None else find_live_copy(state, volume.name, volume.node_id)
-    return copy is not None and copy.status == "present" and not is_away(state, copy.node_id)
+    return copy is not None and copy.status == "present" and not is_lost_or_removed(state, copy.node_id)
 
 
 def list_workloads(state: State, stack: str) -> Iterator[WorkloadSpec]:
@@ -133,8 +133,8 @@ def list_spared(state: State, row: Restore) -> tuple[str, ...]:
     touched.update(short(task.app) for volume in volumes for task in state.list_volume_users(volume))
 
     def is_spared(spec: WorkloadSpec) -> bool:
-        mounts = any(mount.may_mean(volume) for mount in spec.all_volumes for volume in volumes)
-        mounts |= any(overlaps(normal(path), each.path) for path in spec.host_paths for each in row.paths)
+        mounts = any(mount.may_refer_to(volume) for mount in spec.all_volumes for volume in volumes)
+        mounts |= any(overlaps(normalize_path(path), each.path) for path in spec.host_paths for each in row.paths)
         return is_finished(state, spec) or not (mounts or short(spec.name) in touched)
 
     return tuple(short(spec.name) for spec in list_workloads(state, row.stack) if is_spared(spec))
@@ -167,7 +167,9 @@ def list_running_tasks(state: State, row: Restore) -> list[Task]:
 
     Tasks on lost nodes are ignored, because those nodes hold only data that the swap replaces.
     """
-    return [task for task in list_held_tasks(state, row) if task.node_id and not is_away(state, task.node_id)]
+    return [
+        task for task in list_held_tasks(state, row) if task.node_id and not is_lost_or_removed(state, task.node_id)
+    ]
 
 
 def is_serving(state: State, row: Restore) -> bool:
@@ -220,9 +222,9 @@ def explain_no_undo(state: State, row: Restore) -> str:
             return f"volume {each.name} had no data before"
         if each.kept_copy and copy is None:
             return f"the earlier data of volume {each.name} has expired, was deleted, or is in use again"
-        if copy is not None and (not copy.found or is_away(state, copy.node_id)):
+        if copy is not None and (not copy.found or is_lost_or_removed(state, copy.node_id)):
             return f"the earlier data of volume {each.name} is on node {copy.node_id}, which is unreachable"
-    for path in (each for each in row.paths if is_away(state, each.node_id)):
+    for path in (each for each in row.paths if is_lost_or_removed(state, each.node_id)):
         return f"the previous contents of {path.path} are on node {path.node_id}, which is unreachable"
     return ""
 

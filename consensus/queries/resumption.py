@@ -68,7 +68,7 @@ def map_interrupted(state: State, node_id: str) -> dict[str, str]:
             continue
         # A replicated volume moves off the node, and its app's rollout waits for that.
         tasks = [task for task in state.list_app_tasks(name) if not list_task_groups(state, task)]
-        if any(is_last or node_id in _list_homes(state, task) for task in tasks):
+        if any(is_last or node_id in _list_volume_nodes(state, task) for task in tasks):
             found[name] = rollout
     return found
 
@@ -108,7 +108,7 @@ def _list_replaced(state: State, stack: str) -> list[str]:
     )
 
 
-def _list_homes(state: State, task: Task) -> set[str]:
+def _list_volume_nodes(state: State, task: Task) -> set[str]:
     volumes = (state.volumes.get(mount.name) for mount in state.resolve_spec(task).all_volumes)
     return {volume.node_id for volume in volumes if volume is not None and volume.is_bound and volume.node_id}
 
@@ -118,7 +118,7 @@ def find_interrupted_node(state: State, task: Task) -> str:
     node_ids = state.get_members(lookups.NODES_BY_INTERRUPTED_APP, task.app)
     if not node_ids or task.run or task.bound_to or (app := state.apps.get(task.app)) is None:
         return ""
-    homes = _list_homes(state, task)
+    homes = _list_volume_nodes(state, task)
     if not homes and any(node.schedulable for node in state.nodes.values()):
         return ""
     has_predecessor = any(

@@ -1,6 +1,6 @@
 """Finds and replaces the encrypted values in the replicated state, for rotating the cluster's member key.
 
-These are the fields whose names end with `_sealed`.
+These are the fields whose names end with `_encrypt_value`.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ def is_singleton(state: State, app: App, spec: AppSpec, strategy: Strategy | Non
     """
     if state.feature_level < PATIENT_ROLLOUTS or not _may_be_silent(spec) or spec.is_global:
         return False
-    if app.spec.most_replicas != 1 or spec.most_replicas > 1 or (spec.min_available and spec.least_available):
+    if app.spec.max_replicas != 1 or spec.max_replicas > 1 or (spec.min_available and spec.min_available_count):
         return False
     if strategy is not None and not (isinstance(strategy, RollingUpdate) and not strategy.asks_for_overlap):
         return False

@@ -12,12 +12,12 @@ from consensus.model.backup_policy import OFF, LostBackup, PointResult, StackBac
 from consensus.model.backup_selection import list_patterns
 from consensus.model.image_pin import images_of
 from consensus.model.job import Job
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.namespace import short
 from consensus.model.operation import Step
 from consensus.model.schedule import next_due_s
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import find_live_copy, is_away, list_live_copies
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed, list_live_copies
 from consensus.queries.host_path_backups import map_mounted, plan_host_paths
 from consensus.queries.operations import describe_wait, find_conflict
 from consensus.queries.restores import find_newest_restore, list_open_restores
@@ -40,7 +40,7 @@ PENDING = "no backup has succeeded yet"
 FIRST_DELAY_S = 300.0
 """The delay before the first backup of a new stack or volume, which gives applications time to initialize."""
 _RETRY_FIRST_S = 60.0
-_RETRY_MOST_S = 3600.0
+_RETRY_MAX_S = 3600.0
 _CLOCK_SLACK_S = 60.0
 _CONTENT_TABLES = ("apps", "jobs", "volumes")
 _SYSTEM_PATHS = ("/dev/", "/proc/", "/sys/", "/run/", "/var/run/", "/tmp/", "/etc/localtime/", "/etc/timezone/")
@@ -175,7 +175,7 @@ def compute_due_s(state: State, stack: str, now_s: float) -> float:
         return now_s  # A clock was ahead. Waiting for that time could take years.
     scheduled_s = next_due_s(schedule, policy.settings.time_zone, last.ended_at_s)
     if not last.report.is_stored:
-        return min(scheduled_s, last.ended_at_s + min(_RETRY_MOST_S, _RETRY_FIRST_S * 2.0 ** min(row.failures - 1, 10)))
+        return min(scheduled_s, last.ended_at_s + min(_RETRY_MAX_S, _RETRY_FIRST_S * 2.0 ** min(row.failures - 1, 10)))
     if row.lost is not None and not row.failures:
         return min(scheduled_s, last.ended_at_s + FIRST_DELAY_S)
     changes = [each.created_at_s for each in volumes if not row.failures and find_last_point(state, each) is None]
@@ -232,7 +232,7 @@ def explain_unreadable(state: State, volume: Volume) -> str:
     copy = find_live_copy(state, volume.name, volume.node_id)
     if copy is not None and copy.status == "missing":
         return f"the data of volume {short(volume.name)} is missing on node {volume.node_id}"
-    if is_away(state, volume.node_id or ""):
+    if is_lost_or_removed(state, volume.node_id or ""):
         return f"node {volume.node_id} of volume {short(volume.name)} is not available"
     return ""
 
@@ -246,7 +246,7 @@ def list_uncovered(state: State, stack: str, *, read_only: bool = False) -> Iter
     advice = f"an admin can add host paths with `hivemind backup set {stack} --include PATH`"
     for volume in list_data_volumes(state, stack):
         if volume.type == "hostpath":
-            if normal(volume.path or "") not in settings.included:
+            if normalize_path(volume.path or "") not in settings.included:
                 yield short(volume.name), f"it is the host path {volume.path}; {advice}"
         elif volume.type != "local":
             yield short(volume.name), f"volumes of type {volume.type} are not backed up"
@@ -255,7 +255,7 @@ def list_uncovered(state: State, stack: str, *, read_only: bool = False) -> Iter
     containers = (each for row in list_workloads(state, stack) for each in (row.spec, *row.spec.side_containers))
     paths = {bind.host_path for each in containers for bind in each.binds if read_only or not bind.read_only}
     for path in sorted(paths.difference(settings.exclude)):
-        if not f"{path}/".startswith(_SYSTEM_PATHS) and normal(path) not in settings.included:
+        if not f"{path}/".startswith(_SYSTEM_PATHS) and normalize_path(path) not in settings.included:
             yield path, advice
     for path, nodes in map_mounted(state, stack).items() if settings.include else ():
         if path in settings.included and len(nodes) > 1:

@@ -95,7 +95,7 @@ def is_broken(state: State, app: App) -> bool:
     proven = None if current is None else current.objects.apps.get(short(app.name))
     if proven is None or proven.pinned_image != app.spec.pinned_image:
         return True
-    return any(task.failing or task.lacks_place for task in list_replicas(state, app))
+    return any(task.failing or task.is_unschedulable for task in list_replicas(state, app))
 
 
 def is_migration(state: State, app: App) -> bool:

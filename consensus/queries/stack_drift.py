@@ -25,7 +25,7 @@ from consensus.store.tables import list_labelled
 
 _PINS = ("image_digest", "image_architectures")
 """These fields follow the image tag, and a new image for the same tag is not drift."""
-_OF_THE_CLUSTER = ("name", "namespace", "anonymous_volumes", "data_directories")
+_CLUSTER_MANAGED_FIELDS = ("name", "namespace", "anonymous_volumes", "data_directories")
 
 
 class Drift(Struct, frozen=True, kw_only=True):
@@ -70,7 +70,7 @@ def take_fingerprint(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> d
 def _list_fields(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, Any]:
     """Return the fields that users control. Default values are omitted, so that newly added fields are not drift."""
     fields = _drop_pins(msgspec.to_builtins(spec))
-    for name in _OF_THE_CLUSTER:
+    for name in _CLUSTER_MANAGED_FIELDS:
         fields.pop(name, None)
     if isinstance(spec, AppSpec) and (spec.autoscale is not None or spec.mode == "global"):
         fields.pop("replicas", None)

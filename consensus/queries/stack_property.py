@@ -26,7 +26,7 @@ def name_entry(table: str, key: str) -> str:
     return short(key) if table == "volumes" else f"{table}/{short(key)}"
 
 
-def list_property(state: State, table: str, stack: str) -> list[str]:
+def list_owned_objects(state: State, table: str, stack: str) -> list[str]:
     """Return the keys of the rows that are deleted with the stack. A clone also owns its copies of external objects."""
     files = find_row(state, "secrets", stack, STACK_LABEL)
     external = set(() if files is None else files.labels.get(EXTERNAL_LABEL, "").split())

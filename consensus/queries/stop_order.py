@@ -66,7 +66,7 @@ def _map_ending_dependents(state: State, needed: str, namespace: str) -> dict[st
     longest_s = {}
     for name in {*stopped, *deleted}:
         specs = (state.specs[key] for key in state.find(lookups.SPECS_BY_OWNER, name))
-        if times_s := [compute_longest_stop_s(s) for s in specs if s.depends_on and s.namespace == namespace]:
+        if times_s := [compute_max_stop_s(s) for s in specs if s.depends_on and s.namespace == namespace]:
             longest_s[name] = max(times_s)
     return longest_s
 
@@ -79,7 +79,7 @@ def may_run(state: State, task: Task) -> bool:
     return not all(status.state.terminal for status in (task.status, *task.containers.values()))
 
 
-def compute_longest_stop_s(spec: AppSpec) -> float:
+def compute_max_stop_s(spec: AppSpec) -> float:
     """Return the maximum time that stopping a replica can take.
 
     The proxy's open requests, the main container and each sidecar each get the grace period, in sequence.

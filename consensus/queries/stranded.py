@@ -5,18 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from consensus.encoding.timestamp import format_utc
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import (
-    is_away,
-    list_kept_copies,
-    list_standby_nodes,
-    suggest_promotion,
-)
+from consensus.queries.copy_records import is_lost_or_removed, list_kept_copies, list_standby_nodes, suggest_promotion
 from consensus.queries.recovery import Recovery, find_recovery, is_from_backup, suggest_restore
-from consensus.queries.volume_groups import find_group, foresee_failover_problem, is_in_pool
+from consensus.queries.volume_groups import find_group, is_in_pool, predict_failover_problem
 from consensus.store.state import State
 
 
@@ -24,7 +19,9 @@ def list_stranded_volumes(state: State, task: Task) -> list[Volume]:
     """Return the task's volumes on the first node that cannot accept the task now. Empty if it is not stranded."""
     names = sorted({mount.name for mount in state.resolve_spec(task).all_volumes})
     volumes = (volume for name in names if (volume := state.volumes.get(name)) is not None and volume.is_bound)
-    stranded = [volume for volume in volumes if volume.node_id is not None and not _takes(state, volume.node_id, task)]
+    stranded = [
+        volume for volume in volumes if volume.node_id is not None and not _accepts_task(state, volume.node_id, task)
+    ]
     return [volume for volume in stranded if volume.node_id == stranded[0].node_id]
 
 
@@ -39,7 +36,7 @@ def describe_stranded(state: State, task: Task) -> str:
     place = f"the data of volume{'s' * (len(volumes) > 1)} {names} is on node {node_id}"
     activate = f"`hivemind node activate {node_id}`"
     is_inactive = node is not None and (node.draining or node.maintenance)
-    if is_away(state, node_id) and _is_taking_over(state, volumes[0]):
+    if is_lost_or_removed(state, node_id) and _is_taking_over(state, volumes[0]):
         return f"{place}, which is down: a replica on another node is about to take over"
     if node is None or node.status is NodeStatus.LEFT:
         cause, ways = "has left the cluster", ["let that machine join again", *_suggest_recovery(state, task, volumes)]
@@ -70,14 +67,14 @@ def _is_taking_over(state: State, volume: Volume) -> bool:
     group = find_group(state, volume.name)
     if group is None or not list_standby_nodes(state, volume):
         return False
-    return (group.failover is not None and group.failover.ordered) or not foresee_failover_problem(state, group)
+    return (group.failover is not None and group.failover.ordered) or not predict_failover_problem(state, group)
 
 
 def _suggest_copy(state: State, volume: Volume) -> str:
     group = find_group(state, volume.name)
     if group is None or not group.mirrors:
         return ""
-    away = " or ".join(each for each in group.mirror_ids if is_away(state, each))
+    away = " or ".join(each for each in group.mirror_ids if is_lost_or_removed(state, each))
     ways = (away and f"start node {away}, which has a replica", suggest_kept_copy(state, volume))
     return suggest_promotion(state, volume) or ", or ".join(filter(None, ways))
 
@@ -85,11 +82,11 @@ def _suggest_copy(state: State, volume: Volume) -> str:
 def suggest_kept_copy(state: State, volume: Volume) -> str:
     """Return advice on continuing from the newest reachable kept (retained) copy, or "" if there is none."""
     whole = (copy for copy in list_kept_copies(state, volume) if not copy.is_partial)
-    kept = (copy for copy in whole if copy.found and not is_away(state, copy.node_id))
+    kept = (copy for copy in whole if copy.found and not is_lost_or_removed(state, copy.node_id))
     if (copy := next(kept, None)) is None:
         return ""
     names = sorted({task.app for task in state.list_volume_users(volume.name) if task.app in state.apps})
-    apps = [in_command(name, state.apps[name].spec.namespace) for name in names]
+    apps = [format_for_command(name, state.apps[name].spec.namespace) for name in names]
     commands = (
         *(f"`hivemind stop {app}`" for app in apps),
         f"`hivemind volume kept restore {copy.id} -n {volume.namespace}`",
@@ -108,9 +105,9 @@ def _suggest_recovery(state: State, task: Task, volumes: Sequence[Volume]) -> li
     return [next(copied, ""), _suggest_restore(state, [task.app], volumes)]
 
 
-def _takes(state: State, node_id: str, task: Task) -> bool:
+def _accepts_task(state: State, node_id: str, task: Task) -> bool:
     node = state.nodes.get(node_id)
-    return node is not None and (node.may_have_bound if task.bound_to else node.schedulable)
+    return node is not None and (node.accepts_bound_tasks if task.bound_to else node.schedulable)
 
 
 def _suggest_move(state: State, task: Task, volumes: Sequence[Volume]) -> str:
@@ -169,6 +166,6 @@ def _suggest_steps(
     """Return advice to stop the apps, run `commands` and start the apps, or "" if the data cannot be copied."""
     if any(volume.type != "local" for volume in volumes):
         return ""
-    names = [in_command(app, state.apps[app].spec.namespace) for app in apps if app in state.apps]
+    names = [format_for_command(app, state.apps[app].spec.namespace) for app in apps if app in state.apps]
     steps = *(f"`hivemind stop {app}`" for app in names), *commands, *(f"`hivemind start {app}`" for app in names)
     return f"{goal} with {', then '.join(steps)}"

@@ -10,7 +10,7 @@ from collections import defaultdict
 
 from consensus.log.features import PARTIAL_UNDO, UNDO
 from consensus.model.copy_record import DumpLoad, KeptCopy
-from consensus.model.namespace import in_command
+from consensus.model.namespace import format_for_command
 from consensus.model.node import ConditionKind
 from consensus.model.quantity import duration_text
 from consensus.model.setting import section_of
@@ -18,7 +18,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_settings import VolumeSettings
 from consensus.queries.copy_records import (
     find_live_copy,
-    is_away,
+    is_lost_or_removed,
     list_full_volumes,
     list_kept_copies,
     list_live_copies,
@@ -27,7 +27,7 @@ from consensus.queries.databases import list_volume_databases
 from consensus.queries.restores import find_newest_restore
 from consensus.store.state import State
 
-MOST_COPIES = 5
+MAX_UNDO_COPIES = 5
 """How many copies a volume keeps from before restores. The same number is kept from before deploys of its folder."""
 
 
@@ -86,14 +86,19 @@ def may_expire(state: State, copy: KeptCopy) -> bool:
     ):
         return False
     live = find_live_copy(state, volume.name, volume.node_id)
-    return live is not None and live.status == "present" and live.load is None and not is_away(state, live.node_id)
+    return (
+        live is not None
+        and live.status == "present"
+        and live.load is None
+        and not is_lost_or_removed(state, live.node_id)
+    )
 
 
 def list_surplus(state: State) -> list[KeptCopy]:
     """Return the copies to delete before they expire.
 
-    When a volume has more than MOST_COPIES, the oldest is still kept, because it holds the data from before a series of
-    attempts. On a full disk, each volume keeps only its newest copy, so that the copies do not stop any app.
+    When a volume has more than MAX_UNDO_COPIES, the oldest is still kept, because it holds the data from before a
+    series of attempts. On a full disk, each volume keeps only its newest copy, so that the copies do not stop any app.
     """
     full = {node_id for _, node_id in list_full_volumes(state)}
     full.update(node.id for node in state.nodes.values() if node.condition(ConditionKind.DISK_FULL))
@@ -104,16 +109,16 @@ def list_surplus(state: State) -> list[KeptCopy]:
     surplus: list[KeptCopy] = []
     for _, ranked in sorted(series.items()):
         copies = [state.kept_copies[key] for _, key in sorted(ranked)]
-        beyond = copies[1 : 1 - MOST_COPIES]
+        beyond = copies[1 : 1 - MAX_UNDO_COPIES]
         surplus += (copy for copy in copies[:-1] if copy in beyond or copy.node_id in full)
     return surplus
 
 
-def describe_keeping(state: State, volume: Volume) -> str:
+def describe_retention(state: State, volume: Volume) -> str:
     """Describe how long the volume's replaced data is kept, and how to get it back."""
     if not can_undo(state):
         return f"until you delete it, as a copy that `hivemind volume kept ls -n {volume.namespace}` lists"
-    command = f"hivemind volume undo {in_command(volume.name, volume.namespace)}"
+    command = f"hivemind volume undo {format_for_command(volume.name, volume.namespace)}"
     return f"for {duration_text(get_undo_s(state))}: `{command}` brings it back"
 
 
@@ -121,6 +126,6 @@ def describe_partial(copy: KeptCopy) -> str:
     """Explain why a partial copy cannot become a volume's data, and what to do instead."""
     return (
         f"kept copy {copy.id} has only the files that {copy.undo and copy.undo.cause} replaced: put them back with"
-        f" `hivemind volume undo {in_command(copy.volume, copy.namespace)} --kept-copy {copy.id}`, or download them"
+        f" `hivemind volume undo {format_for_command(copy.volume, copy.namespace)} --kept-copy {copy.id}`, or download them"
         f" with `hivemind volume kept backup {copy.id} FILE -n {copy.namespace}`"
     )

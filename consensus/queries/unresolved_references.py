@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from msgspec import Struct
 
 from consensus.model.namespace import short
-from consensus.model.secret_references import EXPANDED_FIELDS, PREFIX, REFERENCE, SHORTEST, VARIABLES_SECRET
+from consensus.model.secret_references import EXPANDED_FIELDS, MIN_SECRET_LENGTH, PREFIX, REFERENCE, VARIABLES_SECRET
 from consensus.model.side_container import SideContainer
 from consensus.model.versions import version_id
 from consensus.model.workload import WorkloadSpec
@@ -20,7 +20,7 @@ from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_key
 from consensus.store.state import State
 
-_MOST_NAMED = 10
+_MAX_NAMED = 10
 OpenSecret = Callable[[State, str, int], bytes]
 """A function that takes (state, key, version) and returns the secret's value. Raises SecretUnavailable."""
 MountedVersion = tuple[str, str, int]
@@ -115,14 +115,14 @@ def advise_for_spec(namespace: str, found: Collection[Unresolved]) -> str:
         f"Replace each reference with a value, or store the value with `hivemind secret create NAME -n {namespace}`"
         f" and give it to the container with {flags}"
     )
-    return _complete(advice, found)
+    return _combine_advice(advice, found)
 
 
 def advise_for_files(state: State, namespace: str, found: Collection[Unresolved]) -> str:
     """Return the fix for a stack, manifests or a Helm release."""
     # List all the variables, because the secret can only be rewritten as a whole.
     lines = ", ".join(dict.fromkeys(f"{each.variable}=VALUE" for each in found if each.is_expandable))
-    write = f"Write {lines} to a file, one per line and with values of at least {SHORTEST} characters"
+    write = f"Write {lines} to a file, one per line and with values of at least {MIN_SECRET_LENGTH} characters"
     if (preview := state.previews.get(namespace)) is not None:
         advice = (
             f"{write}, along with the previews' other secret variables. Run `hivemind secret create NAME FILE -n"
@@ -137,7 +137,7 @@ def advise_for_files(state: State, namespace: str, found: Collection[Unresolved]
             f" (`hivemind help secrets` shows how to read them). Run `hivemind secret update {VARIABLES_SECRET} FILE"
             f" -n {namespace}`, and deploy again"
         )
-    return _complete(advice, found)
+    return _combine_advice(advice, found)
 
 
 def advise_removal(found: Iterable[Unresolved]) -> str:
@@ -145,7 +145,7 @@ def advise_removal(found: Iterable[Unresolved]) -> str:
     return f"References are not expanded in {_join(each.place for each in found)}: write the value itself there"
 
 
-def _complete(advice: str, found: Collection[Unresolved]) -> str:
+def _combine_advice(advice: str, found: Collection[Unresolved]) -> str:
     """Combine `advice` for the expandable references with the fix for the others."""
     if not (others := [each for each in found if not each.is_expandable]):
         return advice
@@ -154,5 +154,5 @@ def _complete(advice: str, found: Collection[Unresolved]) -> str:
 
 def _join(texts: Iterable[str]) -> str:
     unique = list(dict.fromkeys(texts))
-    more = len(unique) - _MOST_NAMED
-    return ", ".join(unique[:_MOST_NAMED]) + (f" and {more} more" if more > 0 else "")
+    more = len(unique) - _MAX_NAMED
+    return ", ".join(unique[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")

@@ -10,7 +10,7 @@ from consensus.model.task import Task
 from consensus.model.update_snapshot import UpdateSnapshot
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.store.state import State
 
 
@@ -44,7 +44,7 @@ def list_awaited_snapshots(state: State, task: Task) -> list[tuple[str, UpdateSn
     if deployment is None or deployment.run_of_hook("pre") != task.run:
         return []
     due = (pair for pair in list_hook_snapshots(state) if pair[1].hook == deployment.id)
-    return [(name, each) for name, each in due if not is_away(state, str(state.volumes[name].node_id))]
+    return [(name, each) for name, each in due if not is_lost_or_removed(state, str(state.volumes[name].node_id))]
 
 
 def is_in_use(state: State, name: str) -> bool:

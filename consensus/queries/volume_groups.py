@@ -21,12 +21,12 @@ from consensus.model.namespace import short
 from consensus.model.node import ConditionKind, Node
 from consensus.model.setting import section_of
 from consensus.model.task import Task
-from consensus.model.volume_group import LEAST_NODES_TO_FENCE, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import MIN_NODES_TO_FENCE, VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, conflict, invalid, not_found
-from consensus.queries.copy_records import find_live_copy, is_away, list_live_copies
-from consensus.queries.writers import writes_from_afar
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed, list_live_copies
+from consensus.queries.writers import writes_to_remote_volume
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -75,7 +75,7 @@ def list_writer_addresses(state: State, group: VolumeGroup) -> tuple[str, ...]:
 def list_placed_users(state: State, group: VolumeGroup) -> list[Task]:
     """Return the tasks whose containers may use the group's volumes, now or after a restart."""
     placed = (each for each in list_group_tasks(state, group) if each.node_id is not None)
-    return [each for each in placed if not each.is_ended_attempt and not state.has_done_its_work(each)]
+    return [each for each in placed if not each.is_ended_attempt and not state.has_finished_for_good(each)]
 
 
 def find_initializing_user(state: State, group: VolumeGroup) -> Task | None:
@@ -128,7 +128,7 @@ def _is_default_provisional(state: State) -> bool:
 
 def has_pools_for_failover(state: State) -> bool:
     usable = (report for report in state.storage_pools.values() if not report.problem)
-    return len(list(islice(usable, LEAST_NODES_TO_FENCE))) == LEAST_NODES_TO_FENCE
+    return len(list(islice(usable, MIN_NODES_TO_FENCE))) == MIN_NODES_TO_FENCE
 
 
 def may_add_replica(state: State, volumes: Collection[str]) -> bool:
@@ -199,7 +199,7 @@ def count_pool_hosts(state: State, namespace: str) -> int:
 def make_database_policy(state: State, volume: str, hosts: int) -> VolumePolicy:
     """Return the default policy for a database's volume. `hosts` is the result of `count_pool_hosts`."""
     policy = make_default_policy(state, volume)
-    copies = max(policy.copies, 1 + (hosts >= LEAST_NODES_TO_FENCE))
+    copies = max(policy.copies, 1 + (hosts >= MIN_NODES_TO_FENCE))
     return replace(policy, pooled=True, copies=copies, auto_copies=state.feature_level >= GROWING_PROTECTION)
 
 
@@ -227,7 +227,7 @@ def has_lost_writer(state: State, group: VolumeGroup) -> bool:
 
 def explain_outage(state: State, group: VolumeGroup) -> str:
     """Return why the writer is out of service, as a phrase such as "is down", or "" if it is in service."""
-    if is_away(state, group.writer):
+    if is_lost_or_removed(state, group.writer):
         return "is down"
     node, pool = state.nodes[group.writer], state.storage_pools.get(group.writer)
     if pool is not None and pool.has_failed and any(is_in_pool(state, name) for name in group.keys):
@@ -249,7 +249,9 @@ def is_damaged(state: State, volumes: Iterable[str], node_id: str) -> bool:
 def list_intact_mirrors(state: State, group: VolumeGroup) -> list[str]:
     """Return the reachable mirrors that are complete, and not known to be damaged."""
     complete = (mirror.node_id for mirror in group.mirrors if mirror.current)
-    return [each for each in complete if not is_away(state, each) and not is_damaged(state, group.keys, each)]
+    return [
+        each for each in complete if not is_lost_or_removed(state, each) and not is_damaged(state, group.keys, each)
+    ]
 
 
 def list_promotable_nodes(state: State, group: VolumeGroup) -> list[str]:
@@ -269,7 +271,7 @@ def explain_unfenceable(spec: WorkloadSpec) -> str:
     return ""
 
 
-def explain_spread(state: State, volumes: Iterable[str], node_ids: Collection[str]) -> str:
+def explain_per_node_data(state: State, volumes: Iterable[str], node_ids: Collection[str]) -> str:
     """Return an error if a volume has separate data on one of the nodes, which a move would replace, otherwise ""."""
     for name in sorted(volumes):
         home = state.volumes[name].node_id
@@ -287,7 +289,9 @@ def explain_kept_apps(state: State, tasks: Iterable[Task]) -> str:
     names = (
         task.app
         for task in tasks
-        if task.app in state.apps and not task.has_completed and writes_from_afar(state, state.apps[task.app], task)
+        if task.app in state.apps
+        and not task.has_completed
+        and writes_to_remote_volume(state, state.apps[task.app], task)
     )
     name = min(names, default="")
     return name and f"app {short(name)} also writes to a volume on a server, which the fence does not stop"
@@ -304,7 +308,7 @@ def explain_held_failover(state: State, group: VolumeGroup, wall_s: float) -> st
         return "the node is up, and its data may reappear"
     if group.fence != "armed":
         return f"it does not fail over automatically ({group.unfenced or 'the writer had not confirmed its fence'})"
-    if spread := explain_spread(state, group.volumes, group.mirror_ids):
+    if spread := explain_per_node_data(state, group.volumes, group.mirror_ids):
         return spread
     if find_mass_loss(state) is not None:
         return "many nodes were lost at once"
@@ -320,7 +324,7 @@ def explain_held_failover(state: State, group: VolumeGroup, wall_s: float) -> st
     return ""
 
 
-def foresee_failover_problem(state: State, group: VolumeGroup) -> str:
+def predict_failover_problem(state: State, group: VolumeGroup) -> str:
     """Return why the group's lost writer will not be replaced, or "" if a mirror may take over.
 
     This works even before the leader has recorded the failover.
@@ -365,7 +369,7 @@ def list_unwatched_copies(state: State) -> list[Alert]:
         group = find_group(state, volume)
         if group is None or group.volumes[0] != volume or node_id not in group.mirror_ids:
             return False
-        return not is_away(state, node_id) and not has_lost_writer(state, group)
+        return not is_lost_or_removed(state, node_id) and not has_lost_writer(state, group)
 
     late = (alert for alert in state.list_alerts(AlertKind.COPY_LATE) if alert.kind is not None)
     return sorted((alert for alert in late if not is_watched(alert)), key=lambda alert: alert.id)

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.architectures import warn_of_move
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.operations import describe_wait, find_move_conflict
 from consensus.queries.resumption import find_interrupted_node
 from consensus.queries.volume_groups import (
@@ -128,7 +128,7 @@ def explain_move(state: State, group: VolumeGroup) -> Hold:
 
 def explain_initializing(state: State, task: Task) -> str:
     """Explain why a move does not stop the initializing task, and which command does."""
-    stop = f"hivemind stop {in_command(task.app, state.resolve_spec(task).namespace)}"
+    stop = f"hivemind stop {format_for_command(task.app, state.resolve_spec(task).namespace)}"
     return f"{describe_initializing(task)}; `{stop}` stops it anyway"
 
 
@@ -154,7 +154,9 @@ def list_mirrored(state: State, node_id: str) -> Iterator[Hold]:
             continue
         policy = merge_policies(state, group.volumes)
         copy = f"the replica of volume {short(policy.volume)}"
-        others = [each for each in group.mirrors if each.node_id != node_id and not is_away(state, each.node_id)]
+        others = [
+            each for each in group.mirrors if each.node_id != node_id and not is_lost_or_removed(state, each.node_id)
+        ]
         staying = [each for each in others if not state.nodes[each.node_id].draining]
         if coming := [each.node_id for each in staying if not each.current]:
             yield Hold(policy.volume, f"{copy} stays until the one on node {', '.join(coming)} is complete")
@@ -167,8 +169,8 @@ def list_mirrored(state: State, node_id: str) -> Iterator[Hold]:
 
 
 def _suggest_copies(volume: str, namespace: str, copies: int) -> str:
-    return f"`hivemind volume update {in_command(volume, namespace)} --copies {copies}`"
+    return f"`hivemind volume update {format_for_command(volume, namespace)} --copies {copies}`"
 
 
 def _suggest_info(volume: str, group: VolumeGroup) -> str:
-    return f"`hivemind volume info {in_command(volume, group.namespace)}`"
+    return f"`hivemind volume info {format_for_command(volume, group.namespace)}`"

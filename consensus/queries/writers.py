@@ -16,7 +16,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
-from consensus.model.strategy import RollingUpdate, Strategy, amount
+from consensus.model.strategy import RollingUpdate, Strategy, resolve_replica_count
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.wait import AwaitsDevice, AwaitsPort, AwaitsWriter
@@ -94,7 +94,7 @@ def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
 def _mounts_any(spec: AppSpec, names: set[str]) -> bool:
     """Return whether a replica may mount one of these volumes or paths."""
     return not names.isdisjoint(spec.host_paths) or any(
-        mount.name in names or (mount.per_replica and any(map(mount.may_mean, names))) for mount in spec.all_volumes
+        mount.name in names or (mount.per_replica and any(map(mount.may_refer_to, names))) for mount in spec.all_volumes
     )
 
 
@@ -118,7 +118,7 @@ def blocks_other_app(state: State, task: Task) -> bool:
     return any(other.wanted and awaits_end_of(other, task) for other in others)
 
 
-def follows_when_ready(state: State) -> bool:
+def places_successor_early(state: State) -> bool:
     """Return whether a successor is placed on its predecessor's node before the predecessor has stopped.
 
     Its image is then pulled in advance, and if that fails, the predecessor keeps running. Older agents would start the
@@ -147,11 +147,11 @@ def describe_broken_limit(state: State, app: App, strategy: Strategy) -> str:
     alone = list_single_writer_volumes(state, app, app.spec)
     if not alone or not app.spec.replicas or not isinstance(strategy, RollingUpdate):
         return ""
-    if strategy.max_unavailable is not None and amount(strategy.max_unavailable, 100, up=True) == 0:
+    if strategy.max_unavailable is not None and resolve_replica_count(strategy.max_unavailable, 100, up=True) == 0:
         field = "max_unavailable"
-    elif strategy.max_surge is not None and amount(strategy.max_surge, 100, up=True) > 0:
+    elif strategy.max_surge is not None and resolve_replica_count(strategy.max_surge, 100, up=True) > 0:
         field = "max_surge"
-    elif app.spec.min_available is not None and app.spec.least_available >= app.spec.replicas:
+    elif app.spec.min_available is not None and app.spec.min_available_count >= app.spec.replicas:
         field = "min_available"
     else:
         return ""
@@ -174,10 +174,10 @@ def waits_for_node(state: State, task: Task) -> bool:
     alone = job is not None and job.spec.concurrency_policy != "allow" and not task.is_ended_attempt
     if app is None and not (task.run and (task.wanted or alone)):
         return False
-    return state.resolve_spec(task).keep_lost or writes_from_afar(state, app, task)
+    return state.resolve_spec(task).keep_lost or writes_to_remote_volume(state, app, task)
 
 
-def writes_from_afar(state: State, app: App | None, task: Task) -> bool:
+def writes_to_remote_volume(state: State, app: App | None, task: Task) -> bool:
     """Return whether the task and a successor on another node could both write to a single-writer network volume.
 
     This is false if the app sets `reschedule_after`, because the user has then decided how long to wait for a lost
@@ -210,4 +210,4 @@ def _has_several_writers(app: App | None, volume: Volume | None) -> bool:
         return False
     if app.spec.is_global:
         return volume is not None and volume.is_remote
-    return app.spec.most_replicas > 1
+    return app.spec.max_replicas > 1

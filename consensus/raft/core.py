@@ -19,7 +19,7 @@ from .corrections.fan_out import FanOut
 from .corrections.log_matching import LogMatching
 from .corrections.membership import Membership
 from .corrections.relaying import Relaying
-from .corrections.transfer import Transfer
+from .corrections.transfer import LeadershipTransfer
 from .library_types import FAIL_REASON, LEADER, Callback, Message, Node
 from .messages import is_well_formed
 from .voter_set import VoterSet
@@ -28,7 +28,7 @@ _log = structlog.get_logger()
 _INBOX_MAX = 10_000
 
 
-class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membership, Compaction, Relaying):
+class Core(Elections, LogMatching, FanOut, Commitment, LeadershipTransfer, Applying, Membership, Compaction, Relaying):
     """One node's non-blocking Raft logic. Consumes messages and commands, sends messages, applies entries."""
 
     def __init__(
@@ -72,7 +72,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
         if self._SyncObj__raftState == LEADER:
             self.replicate()
             self.check_quorum()
-            self.transfer_if_level()
+            self.transfer_if_caught_up()
         if self._SyncObj__raftLastApplied < self._SyncObj__raftCommitIndex:
             if self._SyncObj__raftState != LEADER and self.is_voter():
                 # Start the sync before applying: the leader needs it to commit new entries, but does not wait for this
@@ -82,7 +82,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
             self.compact_if_due()
         if self._SyncObj__raftState == LEADER and self._SyncObj__readonlyNodes:
             self.replicate_to_learners()
-        self._do_chores()
+        self._run_maintenance()
 
     def _read_inbox(self) -> None:
         """Handle queued messages within a time budget, because hundreds of learners may respond at once."""
@@ -101,7 +101,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
             return min(due_s, self.next_heartbeat_s(), self.next_round_s())
         return min(due_s, self.next_election_s())
 
-    def _do_chores(self) -> None:
+    def _run_maintenance(self) -> None:
         """Run periodic maintenance: find relays, announce this node to the leader, and expire silent non-voters.
 
         This is due every `look_around_s`. It is not urgent, so it waits for a tick that runs anyway, and forces a tick
@@ -111,7 +111,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
         if now_s >= self._chores_s + self.settings.look_around_s:
             self._chores_s = now_s
             self.find_relays()
-            self._greet_leader()
+            self._announce_to_leader()
             self.transport.expire_guests(now_s, self.settings.guest_expiry_s)
 
     def _SyncObj__onMessageReceived(self, node: Node, message: Message) -> None:
@@ -128,7 +128,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
             # From the leader to a follower.
             case "append_entries":
                 if self.accept_leader(node, message):
-                    self.note_leader_log(node, message)
+                    self.record_leader_log(node, message)
                     self.on_append(node, message)
             case "snapshot_chunk":
                 if self.accept_leader(node, message):
@@ -137,18 +137,18 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
                 self.on_timeout_now(node, message)
             # From a follower to the leader.
             case "next_node_idx":
-                if (progress := self.note_answer(node, message)) is not None:
-                    self.on_append_answer(node, progress, message)
+                if (progress := self.record_response(node, message)) is not None:
+                    self.on_append_response(node, progress, message)
             case "snapshot_answer":
-                if (progress := self.note_answer(node, message)) is not None:
-                    self.on_snapshot_answer(node, progress, message)
+                if (progress := self.record_response(node, message)) is not None:
+                    self.on_snapshot_response(node, progress, message)
             case "learner":
                 self._on_learner(node, message)
             # Between voters, for elections.
             case "pre_vote":
                 self.on_pre_vote(node, message)
             case "pre_vote_answer":
-                self.on_pre_vote_answer(node, message)
+                self.on_pre_vote_response(node, message)
             case "request_vote":
                 self.on_request_vote(node, message)
             case "response_vote":
@@ -210,7 +210,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
         """
         if self._batch_entries > 1 or self.durability.flushing or not self._SyncObj__otherNodes:
             return False
-        return not self.is_awaiting_answers()
+        return not self.is_awaiting_responses()
 
     def _next_command(self) -> Any:
         queue = self._SyncObj__commandsQueue
@@ -234,7 +234,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
         commit = self.raftCommitIndex
         return {node.id: max(0, commit - self._SyncObj__raftMatchIndex.get(node, 0)) for node in self.followers()}
 
-    def _greet_leader(self) -> None:
+    def _announce_to_leader(self) -> None:
         """Ask every reachable voter for replication, if this node is not hearing from a leader.
 
         Learners do this to register with the leader. A voter does it too, after a longer silence: it may have been

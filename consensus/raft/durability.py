@@ -21,12 +21,12 @@ from .journal import Flush, Journal
 from .metrics import Histogram
 
 _log = structlog.get_logger()
-_FULL = (errno.ENOSPC, errno.EDQUOT)
+_DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 _RETRY_WHEN_FULL_S = 1.0
-_PATIENCE_S = 0.001
+_BLOCKING_FLUSH_TIMEOUT_S = 0.001
 """Maximum time for which the event loop blocks on a small flush."""
-_SLOW_FOR_S = 1.0
-"""How long blocking flushes are disabled after one exceeded `_PATIENCE_S`."""
+_BLOCKING_FLUSH_BACKOFF_S = 1.0
+"""How long blocking flushes are disabled after one exceeded `_BLOCKING_FLUSH_TIMEOUT_S`."""
 
 
 class Durability:
@@ -71,10 +71,10 @@ class Durability:
         flush = self._journal.begin_flush()
         if self._began_s < self._impatient_until_s or not flush.is_small:
             self._thread.submit(flush)
-        elif (ended := self._thread.run_briefly(flush, _PATIENCE_S)) is not None:
+        elif (ended := self._thread.run_blocking(flush, _BLOCKING_FLUSH_TIMEOUT_S)) is not None:
             self._ended(*ended)
         else:
-            self._impatient_until_s = time.monotonic() + _SLOW_FOR_S
+            self._impatient_until_s = time.monotonic() + _BLOCKING_FLUSH_BACKOFF_S
 
     async def run(self) -> None:
         """Run the flush thread until cancelled, then flush what remains. Raises `OSError` if the disk fails."""
@@ -87,11 +87,11 @@ class Durability:
             finally:
                 thread, self._thread = self._thread, None
                 await thread.aclose()
-                await self._flush_rest()
+                await self._flush_remaining()
             assert self._failure is not None
             raise self._failure
 
-    async def _flush_rest(self) -> None:
+    async def _flush_remaining(self) -> None:
         """Flush the remaining entries at shutdown.
 
         A follower applies an entry once a quorum has it, possibly before its own disk does. If the quorum is lost
@@ -118,16 +118,16 @@ class Durability:
             self._release()
             self.flushed()
             self.begin()
-        elif isinstance(error, OSError) and error.errno in _FULL:
+        elif isinstance(error, OSError) and error.errno in _DISK_FULL_ERRNOS:
             _log.error("raft_storage_full", error=str(error))
             self.full(True)
             if self._thread is not None:
-                self._retry_soon(self._again, flush)
+                self._retry_soon(self._retry_flush, flush)
         else:
             self._failure = error
             self._failed.set()
 
-    async def _again(self, flush: Flush) -> None:
+    async def _retry_flush(self, flush: Flush) -> None:
         await trio.sleep(_RETRY_WHEN_FULL_S)
         if self._thread is not None:
             self._thread.submit(flush)

@@ -46,7 +46,7 @@ def write_sealed(path: Path, magic: bytes, parts: Sequence[bytes]) -> None:
     replace_durably(path, [_SEAL.pack(magic, sum(map(len, parts)), checksum), *parts])
 
 
-def write_sealed_pieces(path: Path, magic: bytes, pieces: Iterable[bytes]) -> int:
+def write_sealed_chunks(path: Path, magic: bytes, pieces: Iterable[bytes]) -> int:
     """Like `write_sealed`, but stream a payload that is too large for memory. Return the payload's length.
 
     Sleeps after each chunk for twice the time it took to produce, up to 10 ms. Producing chunks in a worker thread
@@ -76,7 +76,7 @@ def write_sealed_pieces(path: Path, magic: bytes, pieces: Iterable[bytes]) -> in
     return length
 
 
-def adopt_durably(source: Path, path: Path) -> None:
+def rename_durably(source: Path, path: Path) -> None:
     """Rename `source` over `path`, atomically and durably."""
     with open(source, "rb") as file:
         os.fsync(file.fileno())

@@ -16,7 +16,7 @@ import trio
 
 from .journal import Flush
 
-Ended = tuple[Flush, BaseException | None]
+FlushResult = tuple[Flush, BaseException | None]
 
 
 class FlushThread:
@@ -26,7 +26,7 @@ class FlushThread:
         self._ended = ended
         self._flushes: SimpleQueue[Flush | None] = SimpleQueue()
         self._loop_waits = False
-        self._results: SimpleQueue[Ended] = SimpleQueue()
+        self._results: SimpleQueue[FlushResult] = SimpleQueue()
         self._turn = threading.Lock()
         """Guards the choice between returning a result by queue or by callback."""
         self._token = trio.lowlevel.current_trio_token()
@@ -36,7 +36,7 @@ class FlushThread:
     def submit(self, flush: Flush) -> None:
         self._flushes.put(flush)
 
-    def run_briefly(self, flush: Flush, patience_s: float) -> Ended | None:
+    def run_blocking(self, flush: Flush, patience_s: float) -> FlushResult | None:
         """Submit a flush, and block the event loop for up to `patience_s` seconds waiting for it.
 
         Return the result, in which case `ended` is not called, or None if the flush is still running. A short flush

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .snapshot_store import SnapshotSending
+from .snapshot_store import OutgoingSnapshot
 
 
 class FollowerProgress:
@@ -42,7 +42,7 @@ class FollowerProgress:
         """When the follower last responded."""
         self.unlinked: list[str] = []
         """The voters to which the follower last reported having no link. Versions before 0.7.0 report none."""
-        self.snapshot: SnapshotSending | None = None
+        self.snapshot: OutgoingSnapshot | None = None
 
     def close(self) -> None:
         """Abort any snapshot transfer in progress."""

@@ -24,12 +24,12 @@ from .segment import (
     HEADER_BYTES,
     Segment,
     create_segment,
-    cut_segment,
     read_complete_segment,
     read_header,
     read_last_segment,
     segment_numbers,
     segment_path,
+    truncate_segment,
 )
 
 _log = structlog.get_logger()
@@ -75,13 +75,13 @@ class JournalSegments:
         # Skip entries that an earlier, failed call already wrote.
         rest = list(entries[max(0, self.last_index + 1 - entries[0].index) :])
         while rest:
-            if not (records := self._fitting(rest)):
-                self._begin_next()
+            if not (records := self._encode_fitting_records(rest)):
+                self._start_next_segment()
                 continue
             self._write(records)
             del rest[: len(records)]
 
-    def _fitting(self, entries: Sequence[Entry]) -> list[bytes]:
+    def _encode_fitting_records(self, entries: Sequence[Entry]) -> list[bytes]:
         """Encode as many leading entries as fit in the last segment. An empty segment accepts any entry."""
         length, records = self._segments[-1].length, list[bytes]()
         for entry in entries:
@@ -99,9 +99,9 @@ class JournalSegments:
         for record in records:
             tail.ends.append(tail.length + len(record))
 
-    def _begin_next(self) -> None:
+    def _start_next_segment(self) -> None:
         tail = self._segments[-1]
-        cut_segment(self._descriptor, tail.length)
+        truncate_segment(self._descriptor, tail.length)
         following = create_segment(self._folder, tail.number + 1, [], first_index=tail.last_index + 1, restarts=False)
         self._open_last([*self._segments, following], HEADER_BYTES)
 
@@ -114,7 +114,7 @@ class JournalSegments:
 
     def sync(self) -> None:
         """Make all appended entries durable."""
-        self._keep_newest(self._segments[-1].number)
+        self._persist_newest_number(self._segments[-1].number)
         if self._synced != self._segments[-1].length:
             os.fdatasync(self._descriptor)
             self._synced = self._segments[-1].length
@@ -132,13 +132,13 @@ class JournalSegments:
         tail = kept[-1]
         length = tail.length_up_to(last_index)
         # First lower the recorded lengths. Otherwise the shorter log would look damaged after a crash.
-        self._keep_newest(tail.number)
+        self._persist_newest_number(tail.number)
         self._mark.write(tail.number, min(length, self._synced) if len(kept) == self.count else length)
         self._mark.sync()
         self._remove([segment.number for segment in reversed(self._segments[len(kept) :])])
         if len(kept) < self.count:
             self._open_last(kept, length)
-        cut_segment(self._descriptor, length)
+        truncate_segment(self._descriptor, length)
         del tail.ends[last_index + 1 - tail.first_index :]
         self._synced = length
 
@@ -167,7 +167,7 @@ class JournalSegments:
             # Sync after each removal: otherwise a power cut could leave a gap in the log.
             sync_directory(self._folder)
 
-    def _keep_newest(self, number: int) -> None:
+    def _persist_newest_number(self, number: int) -> None:
         if number != self._newest:
             self.keep_newest(number)
             self._newest = number
@@ -208,7 +208,7 @@ def open_segments(
         StorageDamaged: a segment is missing, or damaged in a part that was durable.
     """
     marked_number, marked_length = read_mark(folder)
-    numbers, replaced = _numbers(folder, max(marked_number, newest))
+    numbers, replaced = _list_segment_numbers(folder, max(marked_number, newest))
     segments, entries = list[Segment](), list[Entry]()
     for number in numbers[:-1]:
         segment, in_segment = read_complete_segment(folder, number)
@@ -227,7 +227,7 @@ def open_segments(
             _log.warning(
                 "journal_tail_cut", path=str(segment_path(folder, last)), at_bytes=segment.length, cut_bytes=cut_bytes
             )
-            cut_segment(log._descriptor, segment.length)
+            truncate_segment(log._descriptor, segment.length)
         log.sync_all()
         log._remove(replaced)
     except BaseException:
@@ -236,7 +236,7 @@ def open_segments(
     return log, entries
 
 
-def _numbers(folder: Path, marked: int) -> tuple[list[int], list[int]]:
+def _list_segment_numbers(folder: Path, marked: int) -> tuple[list[int], list[int]]:
     """Return the numbers of the current segments, and of leftover segments that `restart` superseded.
 
     Raises:

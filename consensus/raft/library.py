@@ -1,6 +1,6 @@
 """Typed adapter for the private interface of the PySyncObj 0.3.17 Raft library.
 
-Each Raft protocol mixin in `corrections` subclasses `Library` and overrides a few methods. The PySyncObj version is
+Each Raft protocol mixin in `corrections` subclasses `SyncObjBase` and overrides a few methods. The PySyncObj version is
 pinned, and `tests/consensus/raft/test_library.py` fails if one of the private names changes.
 """
 
@@ -32,7 +32,7 @@ PINNED_VERSION = "0.3.17"
 def install_codec_and_journal() -> None:
     """Monkey-patch PySyncObj to use msgpack instead of pickle, and our `Journal`. Idempotent.
 
-    PySyncObj creates its journal with the module-level `createJournal(conf.journalFile)`; `Library` passes an open
+    PySyncObj creates its journal with the module-level `createJournal(conf.journalFile)`; `SyncObjBase` passes an open
     `Journal` in place of the file name.
     """
     pysyncobj.syncobj.pickle = PlainCodec
@@ -46,7 +46,7 @@ def _accept_open_journal(journal: Journal) -> Journal:
     return journal
 
 
-class Library(SyncObj, ABC):  # type: ignore[misc]
+class SyncObjBase(SyncObj, ABC):  # type: ignore[misc]
     """Base class of the Raft mixins: `SyncObj` with typed private fields, and shared state and helpers."""
 
     _SyncObj__raftLog: Journal
@@ -177,9 +177,9 @@ class Library(SyncObj, ABC):  # type: ignore[misc]
         """Return the connected voter with the longest log. Implemented in `corrections.commitment`."""
 
     @abstractmethod
-    def follow_voters(self) -> None:
+    def sync_voters(self) -> None:
         """Sync PySyncObj's peer list with the log's voter set. Implemented in `corrections.membership`."""
 
     @abstractmethod
-    def forget_waiting(self, index: int) -> None:
+    def fail_skipped_proposals(self, index: int) -> None:
         """Fail the proposals up to `index`, which a snapshot skipped. Implemented in `corrections.applying`."""

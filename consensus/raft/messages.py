@@ -29,7 +29,7 @@ FIELDS: dict[str, dict[str, type]] = {
     "relay": {"to": str, "body": dict},
     "relayed": {"sender": str, "body": dict},
 }  # fmt: skip
-RELAYING = ("relay_request", "relay_offer", "relay", "relayed")
+RELAY_MESSAGE_TYPES = ("relay_request", "relay_offer", "relay", "relayed")
 """The message types that implement relaying through a third node. They are never relayed themselves."""
 _APPEND_FIELDS: dict[str, type] = {"prevLogIdx": int, "prevLogTerm": int, "entries": list}
 
@@ -41,14 +41,14 @@ def is_well_formed(message: Any) -> bool:
     fields = FIELDS.get(kind)
     if fields is None or not isinstance(message.get("from_term"), int):
         return False
-    if not _has(message, fields):
+    if not _has_fields(message, fields):
         return False
     if kind == "append_entries" and "prevLogIdx" in message:
-        return _has(message, _APPEND_FIELDS) and _are_entries(message["entries"], message["prevLogIdx"])
+        return _has_fields(message, _APPEND_FIELDS) and _are_valid_entries(message["entries"], message["prevLogIdx"])
     return True
 
 
-def _has(message: dict[str, Any], fields: dict[str, type]) -> bool:
+def _has_fields(message: dict[str, Any], fields: dict[str, type]) -> bool:
     # This runs for every message. A loop takes half the time of a generator.
     for name, kind in fields.items():  # noqa: SIM110
         if not isinstance(message.get(name), kind):
@@ -56,7 +56,7 @@ def _has(message: dict[str, Any], fields: dict[str, type]) -> bool:
     return True
 
 
-def _are_entries(entries: list[Any], previous: int) -> bool:
+def _are_valid_entries(entries: list[Any], previous: int) -> bool:
     """Return whether the entries have non-empty commands, terms, and consecutive indexes after `previous`."""
     for offset, entry in enumerate(entries, 1):
         if not isinstance(entry, (list, tuple)) or len(entry) != 3:

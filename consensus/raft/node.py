@@ -28,13 +28,13 @@ from .errors import (
 from .library_types import Node
 from .links import RaftLinks, StateMachine
 from .proposal import Proposal
-from .pump import Pump
+from .pump import TickLoop
 from .record import REGULAR
 from .state_transfer import StateTransfer
 from .storage import Storage, create_storage, has_identity, open_storage
 from .transport import transport_over
 from .view import NO_LEADERSHIP, Leadership
-from .waiting import Threshold, Waiters
+from .waiting import ConditionWaiters, WaitableCounter
 
 _log = structlog.get_logger()
 
@@ -49,8 +49,8 @@ class Applied(msgspec.Struct, frozen=True):
 class RaftNode(StateTransfer):
     """One Raft node, with proposals, linearizable reads, membership changes and leadership transfer.
 
-    Before the very first `run`, call `found` on the first node of a cluster, and `learn` on every other node. Later
-    starts read everything from `data_dir`.
+    Before the very first `run`, call `found` on the first node of a cluster, and `join_as_learner` on every other node.
+    Later starts read everything from `data_dir`.
     """
 
     def __init__(
@@ -79,24 +79,24 @@ class RaftNode(StateTransfer):
         """Returns whether every node's version supports message relaying (`corrections.relaying`)."""
         self._storage: Storage | None = None
         self._mark: CommitMark | None = None
-        self._pump: Pump
+        self._pump: TickLoop
         """The tick loop. Initialised whenever `_core` is set."""
-        self._applied = Threshold()
-        self._confirmed = Waiters()
+        self._applied = WaitableCounter()
+        self._confirmed = ConditionWaiters()
         self._leadership_changed = trio.Event()
 
     # First start.
 
     @property
     def has_state(self) -> bool:
-        """Whether the data directory is already initialised. If so, call neither `found` nor `learn`."""
+        """Whether the data directory is already initialised. If so, call neither `found` nor `join_as_learner`."""
         return has_identity(self._data_dir)
 
     def found(self) -> None:
         """Bootstrap a new cluster at the next `run`, with this node as the only voter."""
         self._first_voters = (self.node_id,)
 
-    def learn(self, voters: Sequence[str]) -> None:
+    def join_as_learner(self, voters: Sequence[str]) -> None:
         """Join the cluster of `voters` as a learner at the next `run`."""
         self._first_voters = tuple(voters)
         self.update_voters(voters)
@@ -132,8 +132,8 @@ class RaftNode(StateTransfer):
             durability = Durability(storage.journal)
             core = self._make_core(storage, durability, marked)
             self._mark = CommitMark(self._data_dir, storage.journal, marked, self._config.commit_mark_s)
-            self._pump = pump = Pump(core, self._observe)
-            durability.flushed, core.pump_soon = self._note_flush, pump.kick
+            self._pump = pump = TickLoop(core, self._observe)
+            durability.flushed, core.pump_soon = self._on_flush, pump.kick
             async with trio.open_nursery() as nursery:
                 core.start_soon = nursery.start_soon
                 self._core, self._storage = core, storage
@@ -141,13 +141,13 @@ class RaftNode(StateTransfer):
                 core.transport.start()
                 core.transport.hint(self._hints)
                 nursery.start_soon(durability.run)
-                nursery.start_soon(self._keep_voters)
+                nursery.start_soon(self._persist_voters)
                 self._observe()
                 nursery.start_soon(pump.run)
                 await self._applied.wait(marked)
                 task_status.started()
         finally:
-            self._advance_mark()
+            self._advance_commit_mark()
             if self._core is not None:
                 self._core.transport.destroy()
                 self._core = None
@@ -157,11 +157,11 @@ class RaftNode(StateTransfer):
                 await mark.aclose()
             storage.close()
 
-    def _note_flush(self) -> None:
+    def _on_flush(self) -> None:
         self._pump.flushed()
-        self._advance_mark()
+        self._advance_commit_mark()
 
-    def _advance_mark(self) -> None:
+    def _advance_commit_mark(self) -> None:
         if self._mark is not None:
             self._mark.advance(self.commit_index)
 
@@ -196,7 +196,7 @@ class RaftNode(StateTransfer):
         """Publish the results of a tick, waking tasks that wait for an index, a condition or a leader change."""
         core = self._core
         self._applied.advance(0 if core is None else core.raftLastApplied)
-        self._advance_mark()
+        self._advance_commit_mark()
         self._confirmed.check()
         leadership = NO_LEADERSHIP if core is None else self._read_leadership(core)
         if leadership != self._leadership:
@@ -215,7 +215,7 @@ class RaftNode(StateTransfer):
             voters=voters,
         )
 
-    async def _keep_voters(self) -> None:
+    async def _persist_voters(self) -> None:
         """Persist each newly committed voter set for the next start."""
         leadership = self._leadership
         while True:
@@ -320,7 +320,7 @@ class RaftNode(StateTransfer):
         """Check that `entry` may be proposed now, and return the core. Raises `ProposalRefused`."""
         if len(entry) > self._config.entry_bytes_max:
             raise EntryTooLarge(len(entry), self._config.entry_bytes_max)
-        return self._leading()
+        return self._require_leader()
 
     def _queue(self, core: Core, entry: bytes, timeout_s: float) -> Proposal:
         answer = self._proposal(core, timeout_s)
@@ -352,10 +352,10 @@ class RaftNode(StateTransfer):
         await self._change("rem", node_id, timeout_s)
 
     async def _change(self, kind: Literal["add", "rem"], node_id: str, timeout_s: float) -> None:
-        core = self._leading()
+        core = self._require_leader()
         with trio.move_on_after(timeout_s):
             await self._confirmed.wait(lambda: core.is_settled() or not core._isLeader())
-        core = self._leading()
+        core = self._require_leader()
         answer = self._proposal(core, timeout_s)
         core.propose_change(kind, node_id, answer)
         core.pump_soon()
@@ -364,7 +364,7 @@ class RaftNode(StateTransfer):
 
     def _proposal(self, core: Core, timeout_s: float) -> Proposal:
         answer = Proposal(core)
-        self._pump.end_within(timeout_s, answer.over)
+        self._pump.set_timeout(timeout_s, answer.over)
         return answer
 
     def send_commit(self, node_id: str) -> None:
@@ -402,7 +402,7 @@ class RaftNode(StateTransfer):
         A replica must have applied that index to serve a linearizable read (Ongaro's dissertation, section 6.4). Raises
         `NotLeader` or `BarrierFailed`.
         """
-        core = self._leading()
+        core = self._require_leader()
         term = core.raftCurrentTerm
         index = self.get_read_index()
         exchange = core.begin_confirmation()
@@ -423,7 +423,7 @@ class RaftNode(StateTransfer):
         Proposals wait until the transfer ends. A slow disk extends the timeout, because the successor must first sync
         the whole log. Raises NotLeader or TransferFailed.
         """
-        core = self._leading()
+        core = self._require_leader()
         if successor is not None and successor not in core.voter_history.latest:
             raise TransferFailed(f"node {successor} is not a voter")
         core.begin_transfer(successor)
@@ -437,7 +437,7 @@ class RaftNode(StateTransfer):
             core.end_transfer()
             core.pump_soon()
 
-    def _leading(self) -> Core:
+    def _require_leader(self) -> Core:
         core = self._core
         if core is not None and core.storage_full and core._getLeader() in (None, Node(self.node_id)):
             raise StorageFull("no room on disk for the log")

@@ -20,7 +20,7 @@ from .storage import Storage, create_storage, open_storage
 from .voter_set import Identity, VoterChange, VoterSet, encode_change, load_identity
 from .votes import Votes, load_votes, save_votes
 
-_TERMS_AHEAD = 1000
+_RECOVERY_TERM_JUMP = 1000
 """How far a forced recovery advances the term.
 
 Old voters that were merely partitioned keep holding elections. With a higher term they would stop the recovered node,
@@ -80,7 +80,7 @@ def read(data_dir: Path) -> tuple[Snapshot | None, list[Entry]]:
         return stopped.snapshot, stopped.entries
 
 
-def begin(data_dir: Path, node_id: str, state: Iterable[bytes], *, index: int, term: int) -> None:
+def create_from_snapshot(data_dir: Path, node_id: str, state: Iterable[bytes], *, index: int, term: int) -> None:
     """Initialise a new single-voter cluster from `state`, an encoded snapshot taken at `index`.
 
     Raises:
@@ -106,8 +106,8 @@ def make_sole_voter(data_dir: Path) -> Inspection:
         if storage.voters.latest != (identity.node_id,):
             journal, term = storage.journal, max(storage.journal.last.term, load_votes(data_dir / "votes").votes.term)
             change = VoterChange("add", identity.node_id, (identity.node_id,))
-            journal.setCurrentTerm(term + _TERMS_AHEAD, None)
-            journal.add(encode_change(change), journal.last.index + 1, term + _TERMS_AHEAD)
+            journal.setCurrentTerm(term + _RECOVERY_TERM_JUMP, None)
+            journal.add(encode_change(change), journal.last.index + 1, term + _RECOVERY_TERM_JUMP)
             flush = journal.begin_flush()
             flush.run()
             journal.flushed(flush)
@@ -155,7 +155,7 @@ class StoppedLog:
             shutil.rmtree(folder, ignore_errors=True)
             raise
 
-    def blank(self, indexes: Collection[int]) -> None:
+    def replace_with_no_ops(self, indexes: Collection[int]) -> None:
         """Atomically replace the entries at `indexes` with no-ops of the same terms, keeping all other entries."""
         journal = self._storage.journal
         journal.rewrite([Entry(NO_OP, e.index, e.term) if e.index in indexes else e for e in journal[:]])

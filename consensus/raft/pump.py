@@ -14,7 +14,7 @@ from .core import Core
 from .waiting import Alarm, Deadlines
 
 
-class Pump:
+class TickLoop:
     """Schedules the ticks of one Raft core, and calls `observe` after each."""
 
     def __init__(self, core: Core, observe: Callable[[], None]) -> None:
@@ -72,7 +72,7 @@ class Pump:
         if self._core._isLeader():
             self.step()
 
-    def end_within(self, timeout_s: float, over: trio.Event) -> None:
+    def set_timeout(self, timeout_s: float, over: trio.Event) -> None:
         """Set the event `over` after `timeout_s`, unless it has been set by then."""
         deadline_s = self._core.clock() + timeout_s
         self._deadlines.add(deadline_s, over)

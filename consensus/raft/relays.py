@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Set
 
-ASK_EVERY_S = 0.9
-_VALID_S = 3.5
+RELAY_REQUEST_INTERVAL_S = 0.9
+_OFFER_TTL_S = 3.5
 """Lifetime of a relay offer: longer than three request intervals."""
 
 
@@ -26,13 +26,13 @@ class Relays:
         self._unlinked: Set[str] = frozenset()
         self._asked_s = 0.0
 
-    def choose_wanted(self, unlinked: Set[str], now_s: float) -> list[str]:
+    def choose_targets(self, unlinked: Set[str], now_s: float) -> list[str]:
         """Return the targets for which to request a relay now.
 
         A target must have been unlinked in two consecutive rounds, because a link that just failed is likely to
         reconnect.
         """
-        if now_s < self._asked_s + ASK_EVERY_S:
+        if now_s < self._asked_s + RELAY_REQUEST_INTERVAL_S:
             return []
         before, self._unlinked, self._asked_s = self._unlinked, unlinked, now_s
         return sorted(unlinked & before)
@@ -49,7 +49,7 @@ class Relays:
         ended = [
             target
             for target, relay in self.by_target.items()
-            if target in linked or relay not in linked or now_s > self._offered_s[target] + _VALID_S
+            if target in linked or relay not in linked or now_s > self._offered_s[target] + _OFFER_TTL_S
         ]
         for target in ended:
             del self.by_target[target], self._offered_s[target]

@@ -104,7 +104,7 @@ def read_last_segment(folder: Path, number: int, marked_length: int) -> tuple[Se
     return segment, entries, len(data)
 
 
-def cut_segment(descriptor: int, length: int) -> None:
+def truncate_segment(descriptor: int, length: int) -> None:
     """Durably truncate the file to `length` bytes."""
     os.ftruncate(descriptor, length)
     os.fsync(descriptor)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from .durable_file import adopt_durably, read_sealed, unseal, write_sealed_pieces
+from .durable_file import read_sealed, rename_durably, unseal, write_sealed_chunks
 from .errors import StorageDamaged
 from .record import NO_OP, Entry
 from .voter_set import VoterSet
@@ -44,7 +44,7 @@ def base_entry(header: SnapshotHeader) -> Entry:
 def write_snapshot(path: Path, header: SnapshotHeader, state: Iterable[bytes]) -> int:
     """Durably replace the snapshot file with the chunks in `state`. Blocks, and returns the size in bytes."""
     head = msgspec.msgpack.encode(header)
-    return write_sealed_pieces(path, _MAGIC, itertools.chain([_LENGTH.pack(len(head)) + head], state))
+    return write_sealed_chunks(path, _MAGIC, itertools.chain([_LENGTH.pack(len(head)) + head], state))
 
 
 def read_snapshot(path: Path) -> Snapshot:
@@ -59,7 +59,7 @@ def adopt_snapshot(path: Path, source: Path) -> Snapshot:
         StorageDamaged: `source` is damaged.
     """
     snapshot = _decode(source, unseal(source, source.read_bytes(), _MAGIC))
-    adopt_durably(source, path)
+    rename_durably(source, path)
     return snapshot
 
 

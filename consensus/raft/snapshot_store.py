@@ -9,11 +9,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from .durable_file import adopt_durably
+from .durable_file import rename_durably
 from .snapshot import Snapshot, SnapshotHeader, adopt_snapshot, write_snapshot
 
 
-class SnapshotSending:
+class OutgoingSnapshot:
     """An outgoing snapshot transfer. It keeps reading the same file even if a newer snapshot replaces it."""
 
     def __init__(self, path: Path, index: int) -> None:
@@ -31,7 +31,7 @@ class SnapshotSending:
         os.close(self._descriptor)
 
 
-class SnapshotReceiving:
+class IncomingSnapshot:
     """An incoming snapshot transfer, written to a temporary file until it is complete."""
 
     def __init__(self, path: Path, index: int, size_bytes: int) -> None:
@@ -86,17 +86,17 @@ class SnapshotStore:
         self.size_bytes = write_snapshot(self.path, header, pieces())
         self.write_s = time.monotonic() - began_s
 
-    def install(self, receiving: SnapshotReceiving) -> Snapshot:
-        """Make a received snapshot the newest one; see `SnapshotReceiving.install`."""
+    def install(self, receiving: IncomingSnapshot) -> Snapshot:
+        """Make a received snapshot the newest one; see `IncomingSnapshot.install`."""
         return receiving.install(self.path)
 
     def adopt(self, path: Path) -> None:
         """Durably install `path`, which the caller has validated, as the snapshot file. Blocks."""
-        adopt_durably(path, self.path)
+        rename_durably(path, self.path)
 
-    def open_sending(self) -> SnapshotSending | None:
+    def open_sending(self) -> OutgoingSnapshot | None:
         """Begin a transfer to a follower; None if there is no snapshot."""
-        return None if self.header is None else SnapshotSending(self.path, self.header.index)
+        return None if self.header is None else OutgoingSnapshot(self.path, self.header.index)
 
-    def begin_receiving(self, index: int, size_bytes: int) -> SnapshotReceiving:
-        return SnapshotReceiving(self.path.with_name(self.path.name + ".incoming"), index, size_bytes)
+    def begin_receiving(self, index: int, size_bytes: int) -> IncomingSnapshot:
+        return IncomingSnapshot(self.path.with_name(self.path.name + ".incoming"), index, size_bytes)

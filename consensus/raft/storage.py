@@ -146,9 +146,9 @@ def _open_locked(data_dir: Path, node_id: str, lock: int, segment_bytes: int) ->
     snapshot = _snapshot(data_dir / "snapshot")
     convert_one_file_journal(data_dir, data_dir / "log", segment_bytes)
     segments, entries = open_segments(data_dir / "log", segment_bytes, votes.segment)
-    segments.keep_newest = votes.keep_segment
+    segments.keep_newest = votes.save_segment_number
     try:
-        entries = _continue_snapshot(data_dir, snapshot, segments, entries)
+        entries = _align_log_with_snapshot(data_dir, snapshot, segments, entries)
     except BaseException:
         segments.close()
         raise
@@ -177,7 +177,7 @@ def _snapshot(path: Path) -> Snapshot | None:
         return None
 
 
-def _continue_snapshot(
+def _align_log_with_snapshot(
     data_dir: Path, snapshot: Snapshot | None, segments: JournalSegments, entries: list[Entry]
 ) -> list[Entry]:
     """Check that there is no gap between the snapshot and the log, and return the log's entries.

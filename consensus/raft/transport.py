@@ -18,11 +18,11 @@ from .library_types import Message, Node
 from .links import RaftLinks
 from .relays import Relays
 
-_PROMISES = frozenset({"response_vote", "request_vote"})
+_DURABLE_MESSAGE_TYPES = frozenset({"response_vote", "request_vote"})
 """Message types that are held back until the sender's term and vote are durable."""
 
 
-class Consensus(Protocol):
+class RaftCoreView(Protocol):
     """The attributes of the Raft core that the transport reads."""
 
     node_id: str
@@ -41,7 +41,7 @@ class Consensus(Protocol):
 class LinkTransport(Transport):  # type: ignore[misc]
     """Manages a Raft node's links and routes its messages. PySyncObj creates it through `transport_over`."""
 
-    def __init__(self, links: RaftLinks, raft: Consensus, others: set[Node]) -> None:
+    def __init__(self, links: RaftLinks, raft: RaftCoreView, others: set[Node]) -> None:
         super().__init__(raft, None, others)
         self._links = links
         self._raft = raft
@@ -90,7 +90,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
         kind = message["type"]
         if kind == "next_node_idx" and not self._voters <= self._up:
             message["unlinked"] = sorted(self._voters - self._up)
-        if kind in _PROMISES or (kind == "next_node_idx" and self._promises_new_entries(message)):
+        if kind in _DURABLE_MESSAGE_TYPES or (kind == "next_node_idx" and self._promises_new_entries(message)):
             self._raft.durability.hold(lambda: self._send_in_term(term, node, message))
             return True
         return self._route(node.id, message)

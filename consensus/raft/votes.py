@@ -26,7 +26,7 @@ class Votes(msgspec.Struct, frozen=True):
     voted_for: str | None = None
 
 
-class _Content(msgspec.Struct, frozen=True, array_like=True):
+class _StoredVotes(msgspec.Struct, frozen=True, array_like=True):
     """The on-disk format. Earlier versions neither write nor read `segment`."""
 
     term: int = 0
@@ -47,13 +47,13 @@ class VoteFile:
         self._save(votes, self.segment)
         self.votes = votes
 
-    def keep_segment(self, number: int) -> None:
+    def save_segment_number(self, number: int) -> None:
         """Durably write the newest segment's number. After an `OSError` the file keeps its old content."""
         self._save(self.votes, number)
         self.segment = number
 
     def _save(self, votes: Votes, segment: int) -> None:
-        content = _Content(votes.term, votes.voted_for, segment)
+        content = _StoredVotes(votes.term, votes.voted_for, segment)
         write_sealed(self._path, _MAGIC, [msgspec.msgpack.encode(content)])
 
 
@@ -71,7 +71,7 @@ def load_votes(path: Path) -> VoteFile:
         StorageDamaged: the file is missing or corrupt.
     """
     try:
-        content = msgspec.msgpack.decode(read_sealed(path, _MAGIC), type=_Content)
+        content = msgspec.msgpack.decode(read_sealed(path, _MAGIC), type=_StoredVotes)
         return VoteFile(path, Votes(content.term, content.voted_for), content.segment)
     except FileNotFoundError:
         raise StorageDamaged(path, "the file with this node's votes is missing") from None

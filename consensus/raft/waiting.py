@@ -10,7 +10,7 @@ from collections.abc import Callable
 import trio
 
 
-class Threshold:
+class WaitableCounter:
     """An increasing counter on which tasks can wait for a target value."""
 
     def __init__(self) -> None:
@@ -78,7 +78,7 @@ class Deadlines:
         return self._waiting[0][0] - now_s if self._waiting else math.inf
 
 
-class Waiters:
+class ConditionWaiters:
     """Tasks waiting for predicates, which are re-evaluated after every Raft tick."""
 
     def __init__(self) -> None:

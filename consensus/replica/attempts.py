@@ -22,7 +22,7 @@ RETRY_S = 1.0
 """Delay between retries. Each attempt has already waited several seconds for a leader."""
 
 
-class Attempt(Struct, frozen=True):
+class ProposalAttempt(Struct, frozen=True):
     """The result of one proposal.
 
     Attributes:
@@ -47,17 +47,17 @@ class Attempt(Struct, frozen=True):
         return self.is_answered and not self.is_refused
 
 
-async def try_command(proposer: Proposer, command: AnyCommand) -> Attempt:
+async def try_command(proposer: Proposer, command: AnyCommand) -> ProposalAttempt:
     """Propose a command once, and return the result instead of raising consensus errors."""
     try:
         outcome = (await proposer.propose(command)).outcome
     except ConsensusError as error:
         log.info("command_not_answered", command=type(command).__name__, reason=str(error))
-        return Attempt(None, str(error))
+        return ProposalAttempt(None, str(error))
     if isinstance(outcome, Refusal):
         log.info("command_refused", command=type(command).__name__, reason=outcome.message)
-        return Attempt(outcome, outcome.message)
-    return Attempt(outcome)
+        return ProposalAttempt(outcome, outcome.message)
+    return ProposalAttempt(outcome)
 
 
 async def try_commands(proposer: Proposer, commands: Iterable[AnyCommand]) -> bool:
@@ -75,7 +75,7 @@ async def try_commands(proposer: Proposer, commands: Iterable[AnyCommand]) -> bo
     return are_accepted
 
 
-async def insist(proposer: Proposer, command: AnyCommand) -> AnyOutcome:
+async def retry_until_committed(proposer: Proposer, command: AnyCommand) -> AnyOutcome:
     """Retry a command until it is committed, and return its outcome. The command must be idempotent."""
     while (outcome := (await try_command(proposer, command)).outcome) is None:  # noqa: ASYNC110
         await trio.sleep(RETRY_S)

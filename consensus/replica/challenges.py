@@ -12,7 +12,7 @@ from consensus.store.persistent_map import Map
 
 PREFIX = "/.well-known/acme-challenge/"
 WAIT_S = 5.0
-MOST_WAITING = 200
+MAX_WAITING = 200
 """Maximum number of requests waiting for an unknown token, since the endpoint is unauthenticated.
 
 Further requests for unknown tokens fail immediately.
@@ -20,7 +20,7 @@ Further requests for unknown tokens fail immediately.
 _TOKEN = re.compile(r"[A-Za-z0-9_-]{1,256}")
 
 
-class Challenges:
+class AcmeChallenges:
     """Looks up challenge responses, waiting briefly for unknown tokens in case the order is still replicating."""
 
     def __init__(self, fsm: StateMachine) -> None:
@@ -35,7 +35,7 @@ class Challenges:
         if not _TOKEN.fullmatch(token):
             return None
         found = self._map_responses().get(token)
-        if found is not None or self._waiting >= MOST_WAITING:
+        if found is not None or self._waiting >= MAX_WAITING:
             return found
         self._waiting += 1
         try:

@@ -15,7 +15,7 @@ from consensus.commands import DeleteApp, DeleteJob
 from consensus.log.entry import CommandId
 from consensus.model.namespace import DEFAULT, qualified
 from consensus.replica.fingerprint import sum_rows
-from consensus.replica.snapshot import KEYED_TABLES, Image
+from consensus.replica.snapshot import KEYED_TABLES, StateSnapshot
 from consensus.store.indexes import rebuild_indexes
 from consensus.store.tables import TABLES
 
@@ -26,29 +26,29 @@ _WITH_DEPENDENTS: Mapping[str, Callable[[Draft, str], object]] = {
     "tasks": lambda draft, key: task.forget(draft, draft.state.tasks[key], recreate=False),
     "services": lambda draft, key: draft.delete_service(draft.state.services[key]),
 }
-_PLAIN = (
+_PLAIN_TABLES = (
     *("settings", "network_policies", "priority_classes", "backup_schedules", "certificates", "acme_accounts"),
     *("alerts", "alert_receivers", "silences", "sent_alerts", "image_policies", "image_scans", "pipeline_notices"),
     *("api_keys", "groups", "join_tokens"),
 )
-DROPPABLE = tuple(sorted((*_WITH_DEPENDENTS, *_PLAIN)))
+DROPPABLE_TABLES = tuple(sorted((*_WITH_DEPENDENTS, *_PLAIN_TABLES)))
 """The tables whose rows may be removed. Rows of other tables represent data or machines, or are depended on."""
 
 
-def find_key(image: Image, table: str, name: str) -> str | None:
-    """Return the key of the row `name` in a `DROPPABLE` table, or None. Also tries the default namespace."""
+def find_key(image: StateSnapshot, table: str, name: str) -> str | None:
+    """Return the key of the row `name` in a `DROPPABLE_TABLES` table, or None. Also tries the default namespace."""
     rows = getattr(image.state, table)
     return next((key for key in (name, qualified(DEFAULT, name)) if key in rows), None)
 
 
-def remove_row(image: Image, table: str, key: str) -> Image:
+def remove_row(image: StateSnapshot, table: str, key: str) -> StateSnapshot:
     """Return a copy of `image` without the row. Removing an app or a job also deletes its containers.
 
     Raises:
         ValueError: rows of `table` cannot be dropped, or it has no row `key`.
     """
-    if table not in DROPPABLE:
-        raise ValueError(f"expected one of the tables {', '.join(DROPPABLE)}, got {table!r}")
+    if table not in DROPPABLE_TABLES:
+        raise ValueError(f"expected one of the tables {', '.join(DROPPABLE_TABLES)}, got {table!r}")
     rows = getattr(image.state, table)
     key = find_key(image, table, key) or key
     if key not in rows:

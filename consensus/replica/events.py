@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from consensus.model.event import Event, EventPosition
 
-REMEMBERED = 10_000
+MAX_RETAINED_EVENTS = 10_000
 
 
 class Gap(Struct, frozen=True):
@@ -37,7 +37,7 @@ class History(Struct, frozen=True):
 class EventLog:
     """The history of events. The state machine appends to it, and clients read it from a position."""
 
-    def __init__(self, history: History | None = None, *, remembered: int = REMEMBERED) -> None:
+    def __init__(self, history: History | None = None, *, remembered: int = MAX_RETAINED_EVENTS) -> None:
         history = history or History()
         self._remembered = remembered
         self._events = list(history.events)

@@ -29,7 +29,7 @@ log = structlog.get_logger()
 
 MAX_OUTSTANDING = 1024
 RETRY_PAUSE_S = 0.05
-_VOID = Origin(user_id="", address="", action="", premises=(Guard("apps", "", "void"),))
+_NO_OP_ORIGIN = Origin(user_id="", address="", action="", premises=(Guard("apps", "", "void"),))
 """An origin whose precondition always fails, so that its entry changes nothing and gets `OVERTAKEN`."""
 
 
@@ -142,9 +142,9 @@ class ClusterProposer:
         self._waiters: dict[int, _Waiter] = {}
         """Pending proposals by command number, in ascending order."""
         self._slots = trio.Semaphore(MAX_OUTSTANDING)
-        fsm.on_answer(self._on_answer)
+        fsm.on_outcome(self._on_outcome)
 
-    def _on_answer(self, command_id: CommandId, index: int, outcome: AnyOutcome) -> None:
+    def _on_outcome(self, command_id: CommandId, index: int, outcome: AnyOutcome) -> None:
         if command_id.session != self._session:
             return
         waiter = self._waiters.get(command_id.number)
@@ -188,7 +188,7 @@ class ClusterProposer:
                 return Committed(self._fsm.index, pieces)
             if still_leads is not None:
                 return await self._try_as_leader(waiter, entry, pieces, timeout_s, still_leads)
-            return await self._try_until_answered(waiter, pieces, timeout_s)
+            return await self._retry_until_applied(waiter, pieces, timeout_s)
         finally:
             del self._waiters[number]
             self._slots.release()
@@ -209,10 +209,10 @@ class ClusterProposer:
             return waiter.answer
         # Resolve the unknown outcome by proposing a no-op with the same id to the next leader. Whichever of the two
         # entries comes first in the log decides the outcome.
-        void = replace(entry, command=Batch(commands=[]), origin=_VOID, level=PREMISES)
-        return await self._try_until_answered(waiter, encode_checked(void), timeout_s, sent_at_s=start_s)
+        void = replace(entry, command=Batch(commands=[]), origin=_NO_OP_ORIGIN, level=PREMISES)
+        return await self._retry_until_applied(waiter, encode_checked(void), timeout_s, sent_at_s=start_s)
 
-    async def _try_until_answered(
+    async def _retry_until_applied(
         self, waiter: _Waiter, pieces: list[bytes], timeout_s: float, *, sent_at_s: float | None = None
     ) -> Committed:
         """Retry the submission until the command has an outcome.

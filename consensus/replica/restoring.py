@@ -35,9 +35,9 @@ from consensus.model.user import User
 from consensus.queries.isolation_needs import find_unguarded
 from consensus.replica.events import History
 from consensus.replica.fingerprint import Fingerprint, sum_rows
-from consensus.replica.snapshot import KEYED_TABLES, Image
+from consensus.replica.snapshot import KEYED_TABLES, StateSnapshot
 
-RENEWED = (
+NEW_CLUSTER_FIELDS = (
     *("id", "epoch", "created_at_s", "feature_level", "ca_certificate_pem", "ca_key_sealed", "ca_rotation"),
     *("token_key_sealed", "previous_token_key_sealed", "previous_token_key_until_s", "token_key_since_s"),
     *("join_secret_hash", "join_secret_sealed", "rehearsal"),
@@ -46,8 +46,13 @@ RENEWED = (
 
 
 def restore_image(
-    image: Image, cluster: Cluster, *, admin: User | None, time_s: float, prepare: Callable[[Draft], None] | None = None
-) -> Image:
+    image: StateSnapshot,
+    cluster: Cluster,
+    *,
+    admin: User | None,
+    time_s: float,
+    prepare: Callable[[Draft], None] | None = None,
+) -> StateSnapshot:
     """Return the backup snapshot `image`, converted to the state of the new `cluster` at the next log index.
 
     The old nodes are removed, and their tasks wait for new nodes under new task ids. Proposer sessions and events are
@@ -76,7 +81,7 @@ def restore_image(
         nodes.remove(draft, RemoveNode(node_id, force=True))
     for node_id in sorted(draft.state.removed_nodes):
         draft.delete(RemovedNode, node_id)
-    draft.put_cluster(replace(before, **{name: getattr(cluster, name) for name in RENEWED}))
+    draft.put_cluster(replace(before, **{name: getattr(cluster, name) for name in NEW_CLUSTER_FIELDS}))
     for token_id in image.state.join_tokens:
         draft.delete(JoinToken, token_id)
     for certificate in image.state.certificates.values():
@@ -114,7 +119,7 @@ def restore_image(
         prepare(draft)
     ownership.track(draft)
     newest = image.history.events[-1].position if image.history.events else image.history.forgotten
-    return Image(
+    return StateSnapshot(
         index=index,
         fingerprint=Fingerprint(sum_rows(draft.state, KEYED_TABLES)),
         state=draft.state,

@@ -27,9 +27,11 @@ from consensus.store.state import State
 
 _ALWAYS_WIDE = frozenset({AppSpec, Deployment, JobSpec, Node, NodeFacts, SideContainer})
 """Structs that released versions already stored with the long header, and that must therefore keep it."""
-_MOST_SHORT = 15
+_MAX_SHORT_HEADER_FIELDS = 15
 _FIXMAP, _MAP_16 = 0x80, 0xDE
-_SHORT_HEADERS = {bytes((_MAP_16, 0, count)): bytes((_FIXMAP | count,)) for count in range(_MOST_SHORT + 1)}
+_SHORT_HEADERS = {
+    bytes((_MAP_16, 0, count)): bytes((_FIXMAP | count,)) for count in range(_MAX_SHORT_HEADER_FIELDS + 1)
+}
 _encoder = msgspec.msgpack.Encoder()
 
 
@@ -44,13 +46,13 @@ def prepare_encoding() -> None:
     Doing it on first use would block the event loop for 20 ms.
     """
     for kind in walk_structs({State, *find_structs(AnyOutcome)}):
-        _plan(kind)
+        _encoding_plan(kind)
 
 
 def _shorten_headers(value: Any) -> Any:
     """Return `value` with each struct of over 15 declared fields pre-encoded, with the short header if possible."""
     if isinstance(value, Struct):
-        has_grown, holders = _plan(type(value))
+        has_grown, holders = _encoding_plan(type(value))
         original = value
         for name, default in holders:
             inner = getattr(original, name)
@@ -71,15 +73,15 @@ def _shorten_headers(value: Any) -> Any:
 
 
 @cache
-def _plan(kind: type[Struct]) -> tuple[bool, list[tuple[str, Any]]]:
+def _encoding_plan(kind: type[Struct]) -> tuple[bool, list[tuple[str, Any]]]:
     """Return whether `kind` needs its header shortened, and its fields that may hold such a struct.
 
     The fields are returned as (name, default) pairs.
     """
-    holders = [field for field in list_fields(kind) if may_contain(field.structs, _has_grown)]
-    return _has_grown(kind), [(field.name, field.default) for field in holders]
+    holders = [field for field in list_fields(kind) if may_contain(field.structs, _needs_short_header)]
+    return _needs_short_header(kind), [(field.name, field.default) for field in holders]
 
 
-def _has_grown(kind: type[Struct]) -> bool:
+def _needs_short_header(kind: type[Struct]) -> bool:
     is_tagged = kind.__struct_config__.tag is not None
-    return len(kind.__struct_fields__) + is_tagged > _MOST_SHORT and kind not in _ALWAYS_WIDE
+    return len(kind.__struct_fields__) + is_tagged > _MAX_SHORT_HEADER_FIELDS and kind not in _ALWAYS_WIDE

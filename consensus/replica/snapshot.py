@@ -32,12 +32,12 @@ from consensus.store.tables import TABLES
 
 K = TypeVar("K")
 SCHEMA = 3
-_ROWS_PER_PIECE = 50
+_ROWS_PER_CHUNK = 50
 """Maximum rows per chunk. This many tasks encode in about 0.1 ms, and as many large specs in 1 ms.
 
 Larger chunks would delay the event loop.
 """
-_BYTES_PER_PIECE = 1 << 20
+_BYTES_PER_CHUNK = 1 << 20
 """A chunk ends with the row that reaches this size. Secrets and config files can be 500 KiB each."""
 _LENGTH = struct.Struct("<I")
 _BUCKETS = 1024
@@ -56,7 +56,7 @@ class SessionRecord(Struct, frozen=True):
     answers: dict[int, AnyOutcome]
 
 
-class Image(Struct, frozen=True, kw_only=True):
+class StateSnapshot(Struct, frozen=True, kw_only=True):
     """The decoded content of a snapshot. It is immutable, so another thread can encode it."""
 
     index: int
@@ -92,7 +92,7 @@ _ROW_TYPES: dict[str, type[Any]] = {
     "events": Event,
 }
 _FINGERPRINTED = frozenset({"cluster", *KEYED_TABLES})
-_piece_decoder = msgspec.msgpack.Decoder(tuple[str, memoryview])
+_chunk_decoder = msgspec.msgpack.Decoder(tuple[str, memoryview])
 _raw_rows_decoder = msgspec.msgpack.Decoder(list[msgspec.Raw])
 _DECODERS = {name: msgspec.msgpack.Decoder(row) for name, row in _ROW_TYPES.items()}
 _ARRAY = struct.Struct(">BH")
@@ -100,7 +100,7 @@ _ARRAY_16 = 0xDC
 """The msgpack type of an array with a length of two bytes."""
 
 
-def encode(image: Image) -> Iterator[bytes]:
+def encode(image: StateSnapshot) -> Iterator[bytes]:
     """Yield a snapshot's encoding in chunks. Meant to run in a worker thread.
 
     Raises `StateDamaged` after the last chunk if the rows do not match the fingerprint.
@@ -114,14 +114,14 @@ def encode(image: Image) -> Iterator[bytes]:
         expected.chain,
         image.state.feature_level,
     )
-    yield _encode_piece("head", msgspec.msgpack.encode(head))
+    yield _encode_chunk("head", msgspec.msgpack.encode(head))
     actual = 0
     for table, rows in _encode_tables(image):
         for chunk in _split_rows(rows):
             if table in _FINGERPRINTED:
                 for row in chunk:
                     actual = add(actual, hash_row(table, row))
-            yield _encode_piece(table, b"".join((_ARRAY.pack(_ARRAY_16, len(chunk)), *chunk)))
+            yield _encode_chunk(table, b"".join((_ARRAY.pack(_ARRAY_16, len(chunk)), *chunk)))
     if actual != expected.rows:
         raise StateDamaged(f"the state at index {image.index} does not match its fingerprint")
 
@@ -133,19 +133,19 @@ def _split_rows(rows: Iterable[bytes]) -> Iterator[list[bytes]]:
     for row in rows:
         chunk.append(row)
         size += len(row)
-        if len(chunk) == _ROWS_PER_PIECE or size >= _BYTES_PER_PIECE:
+        if len(chunk) == _ROWS_PER_CHUNK or size >= _BYTES_PER_CHUNK:
             yield chunk
             chunk, size = [], 0
     if chunk:
         yield chunk
 
 
-def _encode_piece(table: str, rows: bytes) -> bytes:
+def _encode_chunk(table: str, rows: bytes) -> bytes:
     body = msgspec.msgpack.encode((table, rows))
     return _LENGTH.pack(len(body)) + body
 
 
-def _split_pieces(data: bytes | memoryview) -> Iterator[tuple[str, memoryview]]:
+def _split_chunks(data: bytes | memoryview) -> Iterator[tuple[str, memoryview]]:
     view, at = memoryview(data), 0
     while at < len(view):
         try:
@@ -155,7 +155,7 @@ def _split_pieces(data: bytes | memoryview) -> Iterator[tuple[str, memoryview]]:
         at += _LENGTH.size
         if at + length > len(view):
             raise ValueError("not a snapshot: it is truncated")
-        yield _piece_decoder.decode(view[at : at + length])
+        yield _chunk_decoder.decode(view[at : at + length])
         at += length
 
 
@@ -171,7 +171,7 @@ def _sort_keys(keys: Iterable[K]) -> Iterator[K]:
         yield from sorted(buckets[number])  # type: ignore[type-var]
 
 
-def _encode_tables(image: Image) -> Iterator[tuple[str, Iterator[bytes]]]:
+def _encode_tables(image: StateSnapshot) -> Iterator[tuple[str, Iterator[bytes]]]:
     """Yield the encoded rows of each table."""
     state = image.state
     if state.cluster is not None:
@@ -195,14 +195,14 @@ def decode_row(table: str, data: bytes | memoryview | msgspec.Raw) -> Any:
     return _DECODERS[table].decode(data)
 
 
-def decode(data: bytes | memoryview) -> Image:
+def decode(data: bytes | memoryview) -> StateSnapshot:
     """Decode a snapshot.
 
     Raises:
         ValueError: the data is no snapshot, or has a newer schema than this version supports.
         StateDamaged: the rows do not match the fingerprint.
     """
-    pieces = _split_pieces(data)
+    pieces = _split_chunks(data)
     table, body = next(pieces, ("", memoryview(b"")))
     if table != "head":
         raise ValueError("not a snapshot: it has no head")
@@ -229,7 +229,7 @@ def decode(data: bytes | memoryview) -> Image:
         specs=Map(((row.app, row.revision), row.spec) for row in rows["specs"]),
         **tables,
     )
-    return Image(
+    return StateSnapshot(
         index=head.index,
         fingerprint=Fingerprint(actual, head.chain),
         state=rebuild_indexes(state),

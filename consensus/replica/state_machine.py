@@ -23,10 +23,10 @@ from consensus.replica import snapshot
 from consensus.replica.events import EventLog
 from consensus.replica.failed_entry import FailedEntry, describe_failure
 from consensus.replica.fingerprint import Fingerprint, update_row_sum
-from consensus.replica.unanswered import Unanswered
+from consensus.replica.unanswered import PendingResponses
 from consensus.replica.watch import Watch
 from consensus.steps import Steps, run_steps
-from consensus.store.state import State, free_in_pieces
+from consensus.store.state import State, free_in_chunks
 
 log = structlog.get_logger()
 
@@ -41,7 +41,7 @@ class _Session(Struct):
     answered_below: int = 1
     answers: dict[int, AnyOutcome] = {}
 
-    def forget_answers(self, below: int) -> None:
+    def drop_outcomes(self, below: int) -> None:
         """Drop the saved outcomes of the commands numbered below `below`, and advance `answered_below`."""
         passed = range(self.answered_below, below)
         for number in passed if len(passed) <= len(self.answers) else [n for n in self.answers if n < below]:
@@ -49,7 +49,7 @@ class _Session(Struct):
         self.answered_below = below
 
 
-Written = Mapping[tuple[str, Any], None]
+WrittenRows = Mapping[tuple[str, Any], None]
 """The rows that an entry wrote, as an ordered set of (table, key)."""
 
 
@@ -87,7 +87,7 @@ class StateMachine:
         self.index = 0
         self.events = EventLog()
         self.watch = Watch()
-        self.unanswered = Unanswered()
+        self.unanswered = PendingResponses()
         self.failed_entry: FailedEntry | None = None
         self._applying: Entry | bytes = b""
         """The entry being applied, or its raw bytes until it has been decoded."""
@@ -97,22 +97,22 @@ class StateMachine:
         self._parts: dict[CommandId, list[Part]] = {}
         self._on_answer: list[Callable[[CommandId, int, AnyOutcome], None]] = []
         self._on_touch: list[Callable[[Set[str]], None]] = []
-        self._on_write: list[Callable[[Written | None], None]] = []
-        self._on_trace: list[Callable[[str, Written], None]] = []
+        self._on_write: list[Callable[[WrittenRows | None], None]] = []
+        self._on_trace: list[Callable[[str, WrittenRows], None]] = []
 
     @property
     def fault(self) -> str | None:
         """The reason why this node can apply no further entries, or None."""
         return None if self.failed_entry is None else str(self.failed_entry)
 
-    def pass_over_failed_entry(self) -> None:
+    def skip_failed_entry(self) -> None:
         """Skip the failed entry and resume applying.
 
         Use this only on a copy of a replica, because other nodes would not skip the entry.
         """
         self.failed_entry = None
 
-    def on_answer(self, listener: Callable[[CommandId, int, AnyOutcome], None]) -> None:
+    def on_outcome(self, listener: Callable[[CommandId, int, AnyOutcome], None]) -> None:
         """Call `listener(command id, index, outcome)` after each applied command. It must not raise."""
         self._on_answer.append(listener)
 
@@ -127,21 +127,21 @@ class StateMachine:
         """Remove a listener of `on_touch`."""
         self._on_touch.remove(listener)
 
-    def on_write(self, listener: Callable[[Written | None], None]) -> None:
+    def on_write(self, listener: Callable[[WrittenRows | None], None]) -> None:
         """Call `listener(rows)` after each entry, with the rows that it wrote. It must not raise.
 
         After a restored snapshot `rows` is None, because any row may have changed.
         """
         self._on_write.append(listener)
 
-    def on_trace(self, listener: Callable[[str, Written], None]) -> None:
+    def on_trace(self, listener: Callable[[str, WrittenRows], None]) -> None:
         """Call `listener(span, rows)` after each entry of a traced request, with the rows that it wrote.
 
         It must not raise.
         """
         self._on_trace.append(listener)
 
-    def off_write(self, listener: Callable[[Written | None], None]) -> None:
+    def off_write(self, listener: Callable[[WrittenRows | None], None]) -> None:
         """Remove a listener of `on_write`."""
         self._on_write.remove(listener)
 
@@ -162,7 +162,7 @@ class StateMachine:
     def _touch(self, apps: Set[str]) -> None:
         _notify(self._on_touch, apps)
 
-    def _notify_written(self, rows: Written | None) -> None:
+    def _notify_written(self, rows: WrittenRows | None) -> None:
         _notify(self._on_write, rows)
 
     def apply(self, index: int, data: bytes) -> AnyOutcome:
@@ -241,7 +241,7 @@ class StateMachine:
         parts.append(part)
         return None
 
-    def _apply_once(self, index: int, entry: Entry) -> Steps[tuple[AnyOutcome, Written]]:
+    def _apply_once(self, index: int, entry: Entry) -> Steps[tuple[AnyOutcome, WrittenRows]]:
         """Apply an entry unless it is a duplicate, and return its outcome and the rows that it wrote.
 
         `index` is updated only after the last yield.
@@ -253,7 +253,7 @@ class StateMachine:
         if number < session.answered_below:
             return conflict(f"command {number} of session {entry.id.session} was answered before"), {}
         if entry.answered_below > session.answered_below:
-            session.forget_answers(entry.answered_below)
+            session.drop_outcomes(entry.answered_below)
         if entry.level > self.state.feature_level:
             # The proposer saw a different feature level than the one at this index. Every node refuses the command.
             outcome: AnyOutcome = refuse_level(self.state.feature_level, entry.level)
@@ -292,7 +292,7 @@ class StateMachine:
         """
         if self.fault is not None:
             return partial(_refuse_image, self.fault)
-        image = snapshot.Image(
+        image = snapshot.StateSnapshot(
             index=self.index,
             fingerprint=self.fingerprint,
             state=self.state,
@@ -319,7 +319,7 @@ class StateMachine:
             raise ValueError(f"not a snapshot: {error}") from error
         events = EventLog(image.history)
         sessions = {r.session: _Session(r.last_used_s, r.answered_below, dict(r.answers)) for r in image.sessions}
-        return lambda: self._put_in_place(image, events, sessions)
+        return lambda: self._install_snapshot(image, events, sessions)
 
     def freeze(self) -> Callable[[], bytes]:
         """Like `image`, but the returned function encodes the whole snapshot as one bytes object."""
@@ -330,11 +330,13 @@ class StateMachine:
         """Decode a snapshot and install it immediately."""
         self.load(data)()
 
-    def _put_in_place(self, image: snapshot.Image, events: EventLog, sessions: dict[str, _Session]) -> Iterator[None]:
-        freeing, owners = free_in_pieces([self.state]), self.state.task_owners
+    def _install_snapshot(
+        self, image: snapshot.StateSnapshot, events: EventLog, sessions: dict[str, _Session]
+    ) -> Iterator[None]:
+        freeing, owners = free_in_chunks([self.state]), self.state.task_owners
         self.state, self.index = image.state, image.index
         self.fingerprint, self.checkpoints = image.fingerprint, {}
-        self.unanswered = Unanswered()
+        self.unanswered = PendingResponses()
         self.events, self._sessions, self._parts = events, sessions, {}
         for part in image.parts:
             self._parts.setdefault(part.id, []).append(part)

@@ -16,7 +16,7 @@ from consensus.commands import BeginOperation, EndOperation
 from consensus.log.features import OPERATIONS
 from consensus.model.operation import Activity, Operation, Step
 from consensus.outcomes import Refusal
-from consensus.replica.attempts import insist
+from consensus.replica.attempts import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -46,7 +46,7 @@ def make_operation(
 
 
 @asynccontextmanager
-async def taking_turn(
+async def hold_operation_lock(
     fsm: StateMachine, proposer: Proposer, row: Operation, defer: Callable[[Callable[[], Awaitable[None]]], None]
 ) -> AsyncIterator[None]:
     """Wait until no operation conflicts with `row`, and hold its lock for the duration of the context.
@@ -63,7 +63,7 @@ async def taking_turn(
         return
 
     async def end() -> None:
-        await insist(proposer, EndOperation(row.id))
+        await retry_until_committed(proposer, EndOperation(row.id))
 
     try:
         if isinstance(outcome := (await proposer.propose(BeginOperation(row))).outcome, Refusal):

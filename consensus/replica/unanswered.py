@@ -25,7 +25,7 @@ class Transition(Struct, frozen=True):
     time_s: float
 
 
-class Unanswered:
+class PendingResponses:
     """State transitions awaiting a stored response, by user-scoped idempotency key.
 
     Each is normally dropped within a second, when its response is stored.

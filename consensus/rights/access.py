@@ -35,7 +35,7 @@ ROLE_ACCESS: Mapping[Role, Access] = {
 }
 
 
-class Need(Struct, frozen=True):
+class RequiredPermission(Struct, frozen=True):
     """The requirement for an operation: a built-in role with `access`, or a custom role with `permission`."""
 
     access: Access
@@ -50,9 +50,9 @@ class Need(Struct, frozen=True):
         return self.permission.partition(":")[2]
 
 
-SEE_ENV = Need(Access.OPERATE, "apps:update")
+VIEW_ENV = RequiredPermission(Access.OPERATE, "apps:update")
 """The permission required to see the values of an app's environment variables."""
-CHANGE_NODES = Need(Access.ADMIN, "nodes:update")
+CHANGE_NODES = RequiredPermission(Access.ADMIN, "nodes:update")
 """The permission that confers node-level privileges."""
 VERBS = ("read", "create", "update", "delete", "exec")
 RESOURCES = (

@@ -13,21 +13,21 @@ from msgspec.structs import replace
 
 from consensus.model.access import ANY, Permission
 from consensus.model.user import ApiKey, Role, User
-from consensus.rights.access import NAMESPACED, ROLE_ACCESS, Access, Need
-from consensus.rights.reach import EVERYWHERE, NOWHERE, Reach
+from consensus.rights.access import NAMESPACED, ROLE_ACCESS, Access, RequiredPermission
+from consensus.rights.reach import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.rights.scopes import add_previews, resolve_scope
 from consensus.store import lookups
 from consensus.store.state import State
 
 
-class Allowed(Struct, frozen=True):
+class ResolvedPermission(Struct, frozen=True):
     """A permission, with its scope resolved to the namespaces that it currently includes."""
 
     verb: str
     resource: str
-    reach: Reach
+    reach: NamespaceScope
 
-    def covers(self, need: Need) -> bool:
+    def covers(self, need: RequiredPermission) -> bool:
         return (
             self.verb in (ANY, need.verb)
             and self.resource in (ANY, need.resource)
@@ -35,11 +35,11 @@ class Allowed(Struct, frozen=True):
         )
 
 
-class Within(Struct, frozen=True):
+class ScopedAccess(Struct, frozen=True):
     """An access level that is limited to some namespaces."""
 
     access: Access
-    reach: Reach
+    reach: NamespaceScope
 
 
 class Grant(Struct, frozen=True):
@@ -47,10 +47,10 @@ class Grant(Struct, frozen=True):
 
     roles: tuple[str, ...]
     access: Access
-    permissions: tuple[Allowed, ...]
-    tenants: tuple[Within, ...] = ()
+    permissions: tuple[ResolvedPermission, ...]
+    tenants: tuple[ScopedAccess, ...] = ()
 
-    def reach(self, need: Need) -> Reach:
+    def reach(self, need: RequiredPermission) -> NamespaceScope:
         """Return the namespaces in which the roles allow `need`."""
         if self.access >= need.access:
             return EVERYWHERE
@@ -64,9 +64,11 @@ class Grant(Struct, frozen=True):
         return reach
 
 
-def _allowed(state: State, permission: Permission) -> Allowed:
+def _allowed(state: State, permission: Permission) -> ResolvedPermission:
     scope = resolve_scope(state, permission.scope)
-    return Allowed(permission.verb, permission.resource, Reach(scope and add_previews(state, scope)))
+    return ResolvedPermission(
+        permission.verb, permission.resource, NamespaceScope(scope and add_previews(state, scope))
+    )
 
 
 def of_roles(state: State, names: Iterable[str]) -> Grant:
@@ -99,7 +101,7 @@ def of_permissions(state: State, permissions: Iterable[Permission]) -> Grant:
 
 def of_namespaces(role: str, namespaces: Iterable[str]) -> Grant:
     """Return the grant of a built-in role that is limited to some namespaces, as for a tenant's member."""
-    return Grant((), Access.SELF, (), (Within(ROLE_ACCESS[Role(role)], Reach(frozenset(namespaces))),))
+    return Grant((), Access.SELF, (), (ScopedAccess(ROLE_ACCESS[Role(role)], NamespaceScope(frozenset(namespaces))),))
 
 
 def find_tenant_roles(state: State, user_id: str) -> dict[str, str]:
@@ -110,9 +112,11 @@ def find_tenant_roles(state: State, user_id: str) -> dict[str, str]:
     }
 
 
-def _within(state: State, roles: Mapping[str, str]) -> tuple[Within, ...]:
+def _within(state: State, roles: Mapping[str, str]) -> tuple[ScopedAccess, ...]:
     return tuple(
-        Within(ROLE_ACCESS[Role(role)], Reach(add_previews(state, frozenset(state.tenants[tenant_id].namespaces))))
+        ScopedAccess(
+            ROLE_ACCESS[Role(role)], NamespaceScope(add_previews(state, frozenset(state.tenants[tenant_id].namespaces)))
+        )
         for tenant_id, role in sorted(roles.items())
         if tenant_id in state.tenants
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 
-class Reach(Struct, frozen=True):
+class NamespaceScope(Struct, frozen=True):
     """A set of namespaces. If `namespaces` is None, it includes everything, even cluster-wide resources."""
 
     namespaces: frozenset[str] | None = frozenset()
@@ -22,19 +22,19 @@ class Reach(Struct, frozen=True):
         """Return whether `namespace` is included. None stands for resources that belong to no namespace."""
         return self.namespaces is None or namespace in self.namespaces
 
-    def includes(self, other: Reach) -> bool:
+    def includes(self, other: NamespaceScope) -> bool:
         return self & other == other
 
-    def __and__(self, other: Reach) -> Reach:
+    def __and__(self, other: NamespaceScope) -> NamespaceScope:
         if self.namespaces is None:
             return other
-        return self if other.namespaces is None else Reach(self.namespaces & other.namespaces)
+        return self if other.namespaces is None else NamespaceScope(self.namespaces & other.namespaces)
 
-    def __or__(self, other: Reach) -> Reach:
+    def __or__(self, other: NamespaceScope) -> NamespaceScope:
         if self.namespaces is None or other.namespaces is None:
             return EVERYWHERE
-        return Reach(self.namespaces | other.namespaces)
+        return NamespaceScope(self.namespaces | other.namespaces)
 
 
-EVERYWHERE = Reach(None)
-NOWHERE = Reach()
+EVERYWHERE = NamespaceScope(None)
+NOWHERE = NamespaceScope()

@@ -34,8 +34,8 @@ Most terms match few rows, and a sorted tuple takes a seventh of a map's memory.
 """
 Lookups = Map[str, Map[Hashable, Members]]
 """All indexes: row keys by lookup name and then by term. Neither level has empty entries."""
-_FEW = 8
-OWN_LABELS = "hivemind."
+_MAX_TUPLE_MEMBERS = 8
+OWN_LABEL_PREFIX = "hivemind."
 """The prefix of Hivemind's own labels, which are the ones that `BY_LABEL` indexes."""
 _BY_TABLE: dict[str, list[Lookup[Any]]] = defaultdict(list)
 
@@ -110,7 +110,7 @@ def _list_traits(_key: str, app: App) -> Iterator[str]:
 
 
 def _list_own_labels(row: Any) -> list[tuple[str, str, str]]:
-    return [(row.namespace, name, value) for name, value in row.labels.items() if name.startswith(OWN_LABELS)]
+    return [(row.namespace, name, value) for name, value in row.labels.items() if name.startswith(OWN_LABEL_PREFIX)]
 
 
 _SPECS = ("apps", "jobs", "specs")
@@ -132,7 +132,7 @@ BY_BARE_NAME: Mapping[str, Lookup[str]] = {
 BY_LABEL: Mapping[str, Lookup[str]] = _declare_all(
     ("apps", "jobs", "volumes", "secrets", "network_policies"), "label", _list_own_labels
 )
-"""For each table, its rows by (namespace, label, value), for labels that start with `OWN_LABELS`."""
+"""For each table, its rows by (namespace, label, value), for labels that start with `OWN_LABEL_PREFIX`."""
 BY_MOUNT = _declare_all(_SPECS, "mount", _list_mounts)
 """For each table, its rows by mounted volume name and mounted host path. See `State.find_mounting`."""
 BY_NETWORK = _declare_all(
@@ -228,7 +228,7 @@ DEPLOYMENTS_BY_FAILED_REPLICA: Lookup[str] = _declare(
 REGISTRY_LOGINS: Lookup[str] = _declare("secrets", "login", lambda _, row: () if row.host is None else (row.namespace,))
 """Secrets that hold registry credentials, by namespace."""
 VOLUMES_BY_PATH: Lookup[str] = _declare(
-    "volumes", "path", lambda _, row: (row.path,) if row.is_anywhere and row.path else ()
+    "volumes", "path", lambda _, row: (row.path,) if row.is_per_node and row.path else ()
 )
 """Volumes that are a host directory on every node, by path."""
 UNSEALED_VOLUMES: Lookup[str] = _declare(
@@ -363,7 +363,7 @@ API_KEYS_BY_CREATOR: Lookup[str] = _declare("api_keys", "creator", lambda _, row
 TENANTS_BY_USER: Lookup[str] = _declare("tenants", "user", lambda _, row: (row.owner_id, *row.members))
 """Tenants by the user ids of their owner and members."""
 TENANTS_BY_PAYER: Lookup[str] = _declare("tenants", "payer", lambda _, row: filter(None, (row.payer,)))
-TROUBLED_DOMAINS: Lookup[str] = _declare(
+FAILING_DOMAINS_BY_APP: Lookup[str] = _declare(
     "domain_health", "app", lambda _, row: tuple({each.app for each in row.troubles if each.is_lasting})
 )
 """Domain health records, by the apps whose routes have a persistent error."""
@@ -411,7 +411,7 @@ def build_lookups(get_rows: Callable[[str], Mapping[Any, Any]]) -> Lookups:
 
 
 def _make_members(keys: list[Any]) -> Members:
-    return tuple(sorted(keys)) if len(keys) <= _FEW else Map(dict.fromkeys(keys))
+    return tuple(sorted(keys)) if len(keys) <= _MAX_TUPLE_MEMBERS else Map(dict.fromkeys(keys))
 
 
 def _add(members: Members, key: Any) -> Members:
@@ -419,6 +419,6 @@ def _add(members: Members, key: Any) -> Members:
 
 
 def _remove(members: Members, key: Any) -> Members:
-    if isinstance(members, tuple) or len(members) <= _FEW + 1:
+    if isinstance(members, tuple) or len(members) <= _MAX_TUPLE_MEMBERS + 1:
         return _make_members([each for each in members if each != key])
     return members.delete(key)

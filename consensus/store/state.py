@@ -29,7 +29,7 @@ from consensus.model.clone import Clone
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster import Cluster
-from consensus.model.cluster_image import ClusterImage, ImageVersion, found_version, image_id
+from consensus.model.cluster_image import ClusterImage, ImageVersion, find_image_version, image_id
 from consensus.model.config_file import ConfigFile, ConfigVersion
 from consensus.model.copy_record import DiscardedCopy, KeptCopy, LiveCopy
 from consensus.model.data_transfer import DataTransfer
@@ -75,7 +75,7 @@ from consensus.model.user import ApiKey, RevokedToken, User
 from consensus.model.volume import Volume
 from consensus.model.volume_group import DiscardedMirror, StoragePoolReport, VolumeGroup, VolumePolicy
 from consensus.model.wait import AwaitsWriter
-from consensus.model.workload import intolerable
+from consensus.model.workload import has_untolerated_taint
 from consensus.store import lookups
 from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.declaration import Table
@@ -88,7 +88,7 @@ _WithNamespace = (
 )
 _NONE: Keys = Map()
 _NO_OWNERS: Map[str, str] = Map()
-_COMPLETED_STAY = 4
+_KEEP_COMPLETED_LEVEL = 4
 """The feature level from which completed replicas outlive their node.
 
 It is defined here because `features` imports this module.
@@ -359,7 +359,7 @@ class State(Struct, frozen=True, kw_only=True):
         if row is not None and (version := row.version(digest)) is not None:
             return version
         keys = self.find(lookups.IMAGES_BY_DIGEST, (namespace, digest))
-        return found_version(map(self.cluster_images.__getitem__, keys), image)
+        return find_image_version(map(self.cluster_images.__getitem__, keys), image)
 
     def has_revoked(self, user_id: str, *, key_id: str, credentials_version: int) -> bool:
         """Return whether previously valid credentials have been revoked.
@@ -435,7 +435,7 @@ class State(Struct, frozen=True, kw_only=True):
     def list_volume_paths(self, spec: AppSpec) -> frozenset[str]:
         """Return the host directories of the spec's volumes that are not tied to one node."""
         volumes = (self.volumes.get(mount.name) for mount in spec.all_volumes)
-        return frozenset(volume.path for volume in volumes if volume and volume.path and volume.is_anywhere)
+        return frozenset(volume.path for volume in volumes if volume and volume.path and volume.is_per_node)
 
     def is_outdated(self, task: Task) -> bool:
         """Return whether `task` must be replaced by a new replica, which is the case if:
@@ -452,10 +452,10 @@ class State(Struct, frozen=True, kw_only=True):
         app = self.apps.get(task.app)
         if app is not None and (task.generation < app.generation or not self.is_live(app, task.revision)):
             return True
-        if self.moves and self.moves_away(task.id):
+        if self.moves and self.is_moving(task.id):
             return True
         node = None if task.node_id is None else self.nodes.get(task.node_id)
-        if node is None or self.has_done_its_work(task):
+        if node is None or self.has_finished_for_good(task):
             return False
         return self._must_leave(node, app, task) and not self.is_initializing(task)
 
@@ -466,16 +466,16 @@ class State(Struct, frozen=True, kw_only=True):
             return True
         if node.host_paths and not (task.bound_to or task.serving or self._has_paths(node, task)):
             return True
-        if node.evacuated and self._leaves(node, task):
+        if node.evacuated and self._moves_on_evacuation(node, task):
             return True
         if self.tenants and not node.belongs_to(self.find_node_tenant(self.specs[task.app, task.revision].namespace)):
             return True
         if not (node.draining or node.taints):
             return False
-        drains = node.draining and not self._finishes_operation(node, app, task)
-        return drains or intolerable(node.taints, self.resolve_spec(task).tolerations, ("NoExecute",))
+        drains = node.draining and not self._is_exempt_from_drain(node, app, task)
+        return drains or has_untolerated_taint(node.taints, self.resolve_spec(task).tolerations, ("NoExecute",))
 
-    def _finishes_operation(self, node: Node, app: App | None, task: Task) -> bool:
+    def _is_exempt_from_drain(self, node: Node, app: App | None, task: Task) -> bool:
         """Return whether the task is exempt from its node's drain until an operation in progress has finished."""
         if app is None or (deployment_id := node.interrupted.get(app.name)) is None:
             return False
@@ -515,7 +515,7 @@ class State(Struct, frozen=True, kw_only=True):
         is_configured = any("listen_addresses" in word for word in (*(spec.command or ()), *(spec.args or ())))
         return spec.database is not None and not is_configured and not (observed is not None and observed.ports)
 
-    def has_done_its_work(self, task: Task) -> bool:
+    def has_finished_for_good(self, task: Task) -> bool:
         """Return whether the task has finished for good, and is kept only so that its slot does not run again.
 
         This applies to a completed replica, and to a stack's failed migration. Such a task does not hold up a drain,
@@ -525,7 +525,9 @@ class State(Struct, frozen=True, kw_only=True):
             return False
         if not (task.has_completed or self._is_failed_migration(task)):
             return False
-        return self.feature_level >= _COMPLETED_STAY and all(each.state.terminal for each in task.containers.values())
+        return self.feature_level >= _KEEP_COMPLETED_LEVEL and all(
+            each.state.terminal for each in task.containers.values()
+        )
 
     def _is_failed_migration(self, task: Task) -> bool:
         spec = self.specs[task.app, task.revision]
@@ -541,13 +543,13 @@ class State(Struct, frozen=True, kw_only=True):
     def list_unfinished_tasks(self, node_id: str) -> list[Task]:
         """Return the tasks that must leave a node before it is empty, in no particular order."""
         tasks = map(self.tasks.__getitem__, self.task_ids_by_node.get(node_id, _NONE))
-        return [task for task in tasks if not self.has_done_its_work(task)]
+        return [task for task in tasks if not self.has_finished_for_good(task)]
 
     def _has_paths(self, node: Node, task: Task) -> bool:
         spec = self.resolve_spec(task)
         return all(node.has_path(path, unless_known=True) for path in spec.host_paths | self.list_volume_paths(spec))
 
-    def _leaves(self, node: Node, task: Task) -> bool:
+    def _moves_on_evacuation(self, node: Node, task: Task) -> bool:
         """Return whether the task moves to another node when its node is evacuated.
 
         A task stays if its data is on the node, if it must not run twice, or if it has completed. A serving task only
@@ -560,7 +562,7 @@ class State(Struct, frozen=True, kw_only=True):
             return False
         return not task.serving or node.condition(ConditionKind.ENGINE_UNAVAILABLE) is not None
 
-    def moves_away(self, task_id: str) -> bool:
+    def is_moving(self, task_id: str) -> bool:
         """Return whether the task is being moved to another node."""
         move = self.moves.get(task_id)
         return move is not None and move.under_way
@@ -723,11 +725,11 @@ class State(Struct, frozen=True, kw_only=True):
         return [self.tasks[task_id] for task_id in self.find(lookups.TASKS_BY_ANONYMOUS_VOLUME, *volumes)]
 
 
-_ROWS_PER_PIECE = 100
+_ROWS_PER_CHUNK = 100
 """Rows freed per step: about 0.3 ms for large rows."""
 
 
-def free_in_pieces(holder: list[State]) -> Iterator[None]:
+def free_in_chunks(holder: list[State]) -> Iterator[None]:
     """Free a state incrementally, yielding after each chunk of rows. `holder` must hold its last reference.
 
     Freeing the whole state at once would block the event loop for 0.1 s with 10,000 apps.
@@ -740,5 +742,5 @@ def free_in_pieces(holder: list[State]) -> Iterator[None]:
         del table
         yield
         while rows:
-            del rows[-_ROWS_PER_PIECE:]
+            del rows[-_ROWS_PER_CHUNK:]
             yield

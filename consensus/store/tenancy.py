@@ -12,7 +12,7 @@ from consensus.model.app import App
 from consensus.model.cluster_image import ClusterImage
 from consensus.model.job import Job
 from consensus.model.strategy import BlueGreen
-from consensus.model.tenant import NOTHING, Tenant, Use, excess, use_of_replica
+from consensus.model.tenant import NO_USAGE, Tenant, Use, describe_exceeded_quotas, replica_usage
 from consensus.model.volume import Volume
 from consensus.steps import Steps, run_steps
 from consensus.store import lookups
@@ -28,7 +28,7 @@ def use_of_tenant(state: State, tenant: Tenant) -> Use:
 
     Each volume counts once, regardless of its mirrors: see `mirror_quota`.
     """
-    used = sum((state.use_by_namespace.get(name, NOTHING) for name in tenant.namespaces), NOTHING)
+    used = sum((state.use_by_namespace.get(name, NO_USAGE) for name in tenant.namespaces), NO_USAGE)
     previews = (state.tenants[key] for key in state.find(lookups.TENANTS_BY_PAYER, tenant.id))
     return sum((use_of_tenant(state, each) for each in previews), used.with_defaults(tenant.defaults))
 
@@ -53,7 +53,7 @@ def describe_overdraft(state: State, namespace: str, more: Use) -> str:
         return ""
     for each in filter(None, (tenant, state.tenants.get(tenant.payer))):
         used = use_of_tenant(state, each)
-        if exceeded := excess(used, used + more.with_defaults(tenant.defaults), each.resource_quotas):
+        if exceeded := describe_exceeded_quotas(used, used + more.with_defaults(tenant.defaults), each.resource_quotas):
             return exceeded
     return ""
 
@@ -62,7 +62,7 @@ def use_by_namespace(state: State) -> Map[str, Use]:
     """Compute the usage of every namespace from scratch."""
     rows = ((table, key) for table in sorted(TABLES) for key in getattr(state, table))
     uses = run_steps(compute_changed_uses(State(), state, rows))
-    return Map({namespace: use for namespace, use in uses.items() if use != NOTHING})
+    return Map({namespace: use for namespace, use in uses.items() if use != NO_USAGE})
 
 
 def compute_changed_uses(before: State, after: State, rows: Iterable[tuple[str, str]]) -> Steps[dict[str, Use]]:
@@ -73,11 +73,11 @@ def compute_changed_uses(before: State, after: State, rows: Iterable[tuple[str, 
     changed: dict[str, Use] = {}
     for table, key in rows:
         namespace, old = use_of_row(before, table, key)
-        if old is not NOTHING:
-            changed[namespace] = changed.get(namespace, before.use_by_namespace.get(namespace, NOTHING)) - old
+        if old is not NO_USAGE:
+            changed[namespace] = changed.get(namespace, before.use_by_namespace.get(namespace, NO_USAGE)) - old
         namespace, new = use_of_row(after, table, key)
-        if new is not NOTHING:
-            changed[namespace] = changed.get(namespace, before.use_by_namespace.get(namespace, NOTHING)) + new
+        if new is not NO_USAGE:
+            changed[namespace] = changed.get(namespace, before.use_by_namespace.get(namespace, NO_USAGE)) + new
         yield
     return changed
 
@@ -94,7 +94,7 @@ def use_of_row(state: State, table: str, key: str) -> tuple[str, Use]:
         case ClusterImage() as image:
             return image.namespace, Use(storage_bytes=image.versions[0].size_bytes if image.versions else 0)
         case None | Volume():
-            return "", NOTHING
+            return "", NO_USAGE
         case service:
             return service.namespace, Use(services=1)
 
@@ -120,7 +120,7 @@ def _compute_app_use(state: State, app: App) -> Use:
         )
     replicas = max(app.spec.replicas, deployment.replicas)
     old = _compute_revision_use(state, app, deployment.old_revision).times(max(replicas, deployment.previous_replicas))
-    new = NOTHING
+    new = NO_USAGE
     for revision in deployment.new_revisions:
         new = new.at_least(_compute_revision_use(state, app, revision).times(replicas))
     if isinstance(deployment.strategy, BlueGreen) and not deployment.in_place:
@@ -130,7 +130,7 @@ def _compute_app_use(state: State, app: App) -> Use:
 
 def _compute_revision_use(state: State, app: App, revision: int) -> Use:
     spec = state.specs.get((app.name, revision))
-    return NOTHING if spec is None else use_of_replica(spec)
+    return NO_USAGE if spec is None else replica_usage(spec)
 
 
 def _compute_job_use(state: State, job: Job) -> Use:
@@ -146,7 +146,7 @@ def count_active_runs(state: State, job: Job) -> int:
 def compute_run_use(job: Job) -> Use:
     """Return the usage of one run of the job."""
     policy = job.spec.policy
-    return use_of_replica(job.spec).times(min(policy.parallelism, policy.completions))
+    return replica_usage(job.spec).times(min(policy.parallelism, policy.completions))
 
 
 def list_counted_rows(before: State, after: State, written: Iterable[tuple[str, object]]) -> Iterator[tuple[str, str]]:

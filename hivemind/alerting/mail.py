@@ -14,7 +14,7 @@ from consensus.model.alert_receiver import EmailTarget
 from runtime.outgoing_tls import make_client_context
 
 TIMEOUT_S = 15.0
-_LOGGED_IN, _GO_ON = 235, 334
+_AUTH_SUCCEEDED, _AUTH_CONTINUE = 235, 334
 
 
 class TokenLogin(Struct, frozen=True):
@@ -50,11 +50,11 @@ def submit(
         try:
             refused = server.send_message(message)
         except smtplib.SMTPRecipientsRefused as error:
-            raise smtplib.SMTPException(_refusals(error.recipients)) from error
+            raise smtplib.SMTPException(_describe_refused_recipients(error.recipients)) from error
         # The server has accepted the message. Raising an error from here on would only cause a duplicate.
         with suppress(OSError):
             server.quit()
-        return _refusals(refused)
+        return _describe_refused_recipients(refused)
 
 
 def _log_in_with_token(server: smtplib.SMTP, login: TokenLogin) -> None:
@@ -66,13 +66,13 @@ def _log_in_with_token(server: smtplib.SMTP, login: TokenLogin) -> None:
     if "XOAUTH2" not in server.esmtp_features.get("auth", "").upper().split():
         raise smtplib.SMTPException("the server does not offer AUTH XOAUTH2, which `oauth2` needs")
     code, answer = server.docmd("AUTH XOAUTH2")
-    if code == _GO_ON:
+    if code == _AUTH_CONTINUE:
         text = f"user={login.user}\x01auth=Bearer {login.token}\x01\x01"
         code, answer = server.docmd(base64.b64encode(text.encode()).decode())
-    if code == _GO_ON:
+    if code == _AUTH_CONTINUE:
         # The server has sent the details of an error, and sends its status code after an empty response.
         code, answer = server.docmd("")
-    if code != _LOGGED_IN:
+    if code != _AUTH_SUCCEEDED:
         raise smtplib.SMTPAuthenticationError(code, answer)
 
 
@@ -93,17 +93,17 @@ def _log_in(server: smtplib.SMTP, login: bytes) -> None:
     elif "LOGIN" in offered:
         code, answer = server.docmd("AUTH LOGIN")
         for part in (user, password):
-            if code == _GO_ON:
+            if code == _AUTH_CONTINUE:
                 code, answer = server.docmd(base64.b64encode(part).decode())
     else:
         raise smtplib.SMTPException(
             "the credentials are not ASCII, and the server offers neither AUTH PLAIN nor AUTH LOGIN"
         )
-    if code != _LOGGED_IN:
+    if code != _AUTH_SUCCEEDED:
         raise smtplib.SMTPAuthenticationError(code, answer)
 
 
-def _refusals(recipients: Mapping[str, tuple[int, bytes]]) -> str:
+def _describe_refused_recipients(recipients: Mapping[str, tuple[int, bytes]]) -> str:
     return ", ".join(f"{name}: {code} {text.decode('utf-8', 'replace')}" for name, (code, text) in recipients.items())
 
 

@@ -15,9 +15,9 @@ from consensus.model.alert_titles import make_title
 from hivemind.alerting.notice import Notice
 from hivemind.watching.diagnosis import describe_alert
 
-SLACK_LINES = 20
-LINE_LENGTH = 500
-LIFETIME_S = 300.0
+MAX_LINES = 20
+MAX_LINE_LENGTH = 500
+ALERTMANAGER_TTL_S = 300.0
 """Alertmanager considers an alert resolved if it is not repeated within this time."""
 _DISCORD_LIMIT, _TELEGRAM_LIMIT, _NTFY_LIMIT = 2000, 4096, 4000
 _NTFY_PRIORITIES = {Severity.CRITICAL: 5, Severity.WARNING: 4, Severity.INFO: 3}
@@ -25,7 +25,7 @@ _MARKDOWN = re.compile(r"[\\*_~`|\[\]<>]")
 _NO_TIME = "0001-01-01T00:00:00Z"
 
 
-def title(notice: Notice) -> str:
+def format_title(notice: Notice) -> str:
     """Return a summary line such as ``2 new alerts, 1 resolved``, or the alert's title if there is only one."""
     alerts = [*notice.begun, *notice.ended]
     if len(alerts) == 1:
@@ -35,16 +35,16 @@ def title(notice: Notice) -> str:
     return ", ".join(filter(None, (new, f"{len(notice.ended)} resolved" if notice.ended else "")))
 
 
-def slack(notice: Notice) -> dict[str, Any]:
+def format_slack(notice: Notice) -> dict[str, Any]:
     """Return the request body for a Slack incoming webhook."""
-    lines = [f"*{word}* {_escaped(_describe(alert))}" for word, alert in _entries(notice)]
-    left_out = len(lines) - SLACK_LINES
+    lines = [f"*{word}* {_escape(_describe(alert))}" for word, alert in _entries(notice)]
+    left_out = len(lines) - MAX_LINES
     if left_out > 0:
-        lines[SLACK_LINES:] = [f"and {left_out} more: `hivemind alert ls`"]
+        lines[MAX_LINES:] = [f"and {left_out} more: `hivemind alert ls`"]
     return {"text": "\n".join(lines)}
 
 
-def discord(notice: Notice) -> dict[str, Any]:
+def format_discord(notice: Notice) -> dict[str, Any]:
     """Return the request body for a Discord webhook.
 
     Markdown is escaped and mentions are disabled, because a message may contain an app's output.
@@ -53,21 +53,21 @@ def discord(notice: Notice) -> dict[str, Any]:
     return {"content": _join_within(lines, _DISCORD_LIMIT), "allowed_mentions": {"parse": []}}
 
 
-def telegram(notice: Notice, target: TelegramTarget) -> dict[str, Any]:
+def format_telegram(notice: Notice, target: TelegramTarget) -> dict[str, Any]:
     """Return the request body for Telegram's sendMessage method. It omits `parse_mode`, so the text is plain."""
     lines = [f"{word} {_describe(alert)}" for word, alert in _entries(notice)]
     text = _join_within(lines, _TELEGRAM_LIMIT)
     return {"chat_id": target.chat_id, "text": text, "link_preview_options": {"is_disabled": True}}
 
 
-def ntfy(notice: Notice, target: NtfyTarget) -> dict[str, Any]:
+def format_ntfy(notice: Notice, target: NtfyTarget) -> dict[str, Any]:
     """Return the request body for publishing to an ntfy server's root URL."""
     lines = [f"{word} {_describe(alert)}" for word, alert in _entries(notice)]
     priority = max(
         (_NTFY_PRIORITIES[alert.severity] for alert in notice.begun), default=_NTFY_PRIORITIES[Severity.INFO]
     )
     message = _join_within(lines, _NTFY_LIMIT)
-    return {"topic": target.topic, "title": title(notice), "message": message, "priority": priority}
+    return {"topic": target.topic, "title": format_title(notice), "message": message, "priority": priority}
 
 
 def _join_within(lines: Sequence[str], limit_bytes: int) -> str:
@@ -75,7 +75,7 @@ def _join_within(lines: Sequence[str], limit_bytes: int) -> str:
 
     The services measure their limits in different units, of which bytes are the strictest.
     """
-    for count in range(min(len(lines), SLACK_LINES), 0, -1):
+    for count in range(min(len(lines), MAX_LINES), 0, -1):
         more = [f"and {len(lines) - count} more: hivemind alert ls"] if lines[count:] else []
         if len((text := "\n".join([*lines[:count], *more])).encode()) <= limit_bytes:
             return text
@@ -92,9 +92,9 @@ def _describe(alert: Alert) -> str:
     return _line(f"{make_title(alert)}: {_add_next_step(alert)}")
 
 
-def email(notice: Notice, target: EmailTarget, now_s: float) -> EmailMessage:
+def format_email(notice: Notice, target: EmailTarget, now_s: float) -> EmailMessage:
     message = EmailMessage()
-    message["Subject"] = _encode_header(f"[Hivemind] {title(notice)}")[:200]
+    message["Subject"] = _sanitize_header(f"[Hivemind] {format_title(notice)}")[:200]
     message["From"] = target.sender
     message["To"] = ", ".join(target.to)
     message["Date"] = formatdate(now_s)
@@ -110,7 +110,7 @@ def email(notice: Notice, target: EmailTarget, now_s: float) -> EmailMessage:
     return message
 
 
-def webhook(notice: Notice, receiver: str, now_s: float) -> dict[str, Any]:
+def format_webhook(notice: Notice, receiver: str, now_s: float) -> dict[str, Any]:
     """Return the request body for a generic webhook, in Alertmanager's webhook format, version 4."""
     alerts = [
         *(_webhook_alert(alert, "firing", _NO_TIME) for alert in notice.begun),
@@ -130,9 +130,9 @@ def webhook(notice: Notice, receiver: str, now_s: float) -> dict[str, Any]:
     }
 
 
-def alertmanager(notice: Notice, now_s: float) -> list[dict[str, Any]]:
+def format_alertmanager(notice: Notice, now_s: float) -> list[dict[str, Any]]:
     """Return the request body for Alertmanager's ``POST /api/v2/alerts``."""
-    end = format_utc(now_s + LIFETIME_S)
+    end = format_utc(now_s + ALERTMANAGER_TTL_S)
     return [
         *(_alert(alert, end) for alert in (*notice.begun, *notice.lasting)),
         *(_alert(alert, format_utc(now_s)) for alert in notice.ended),
@@ -169,12 +169,12 @@ def _entries(notice: Notice) -> Iterator[tuple[str, Alert]]:
 
 
 def _line(text: str) -> str:
-    """Collapse `text` to a single line, truncated to `LINE_LENGTH`."""
+    """Collapse `text` to a single line, truncated to `MAX_LINE_LENGTH`."""
     text = " ".join(text.split())
-    return text if len(text) <= LINE_LENGTH else f"{text[: LINE_LENGTH - 1]}…"
+    return text if len(text) <= MAX_LINE_LENGTH else f"{text[: MAX_LINE_LENGTH - 1]}…"
 
 
-def _encode_header(text: str) -> str:
+def _sanitize_header(text: str) -> str:
     """Sanitize `text` for use in an email header.
 
     EmailMessage would decode encoded words such as ``=?utf-8?q?=0A?=`` (RFC 2047), and write the resulting line breaks
@@ -183,5 +183,5 @@ def _encode_header(text: str) -> str:
     return "".join(char if char.isprintable() else " " for char in text).replace("=?", "= ?")
 
 
-def _escaped(text: str) -> str:
+def _escape(text: str) -> str:
     return text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")

@@ -13,7 +13,7 @@ from consensus.queries.owners import explain_stop, name_subject
 from consensus.store.state import State
 from consensus.store.tables import find_resource_namespace
 
-MOST_ALERTS = 200
+MAX_ALERTS = 200
 """The maximum number of new alerts, and of resolved alerts, per message. The rest go into the next message."""
 
 
@@ -31,11 +31,11 @@ class Notice(Struct, frozen=True):
     lasting: list[Alert]
 
     @property
-    def is_news(self) -> bool:
+    def has_changes(self) -> bool:
         return bool(self.begun or self.ended)
 
 
-def notice_for(state: State, receiver: AlertReceiver, now_s: float) -> Notice:
+def build_notice(state: State, receiver: AlertReceiver, now_s: float) -> Notice:
     """Return the notification that is due for `receiver`.
 
     An alert that is resolved before it is sent is never sent, and neither is its resolution.
@@ -46,11 +46,13 @@ def notice_for(state: State, receiver: AlertReceiver, now_s: float) -> Notice:
         # health.
         last = state.alerts.get(AlertKind.OWNER_LOST.id_of(name_subject("alert-receiver", receiver.name)))
         return Notice(begun=[] if last is None or last.id in sent else [last], ended=[], lasting=[])
-    alerts = _in_order(state.alerts.values())
+    alerts = _sort_alerts(state.alerts.values())
     audible = [alert for alert in alerts if not any(one.hides(alert, now_s) for one in state.silences.values())]
     return Notice(
-        begun=[alert for alert in audible if alert.id not in sent and _concerns(state, receiver, alert)][:MOST_ALERTS],
-        ended=[alert for alert in _in_order(sent.values()) if alert.id not in state.alerts][:MOST_ALERTS],
+        begun=[alert for alert in audible if alert.id not in sent and _matches_receiver(state, receiver, alert)][
+            :MAX_ALERTS
+        ],
+        ended=[alert for alert in _sort_alerts(sent.values()) if alert.id not in state.alerts][:MAX_ALERTS],
         lasting=[sent[alert.id] for alert in audible if alert.id in sent],
     )
 
@@ -59,10 +61,10 @@ def should_receive(state: State, receiver: AlertReceiver, alert: Alert, now_s: f
     """Return whether the receiver should be sent an alert that is not stored in the replicated state."""
     is_silenced = any(one.hides(alert, now_s) for one in state.silences.values())
     is_stopped = explain_stop(state, "alert-receiver", receiver.name, now_s)
-    return not (is_silenced or is_stopped) and _concerns(state, receiver, alert)
+    return not (is_silenced or is_stopped) and _matches_receiver(state, receiver, alert)
 
 
-def _in_order(alerts: Iterable[Alert]) -> list[Alert]:
+def _sort_alerts(alerts: Iterable[Alert]) -> list[Alert]:
     return sorted(alerts, key=lambda alert: (alert.created_at_s, alert.id))
 
 
@@ -72,7 +74,7 @@ def next_end_of_silence_s(state: State, now_s: float) -> float:
     return min((end_s for end_s in ends if end_s > now_s), default=float("inf"))
 
 
-def _concerns(state: State, receiver: AlertReceiver, alert: Alert) -> bool:
+def _matches_receiver(state: State, receiver: AlertReceiver, alert: Alert) -> bool:
     if not receiver.wants(alert.severity):
         return False
     return not receiver.namespaces or find_resource_namespace(state, alert.resource) in receiver.namespaces

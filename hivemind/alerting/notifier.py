@@ -17,25 +17,25 @@ from consensus.encoding.digest import digest_row
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.model.quantity import duration_s
 from consensus.queries.owners import explain_stop
-from consensus.replica.attempts import insist
+from consensus.replica.attempts import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.alerting.notice import Notice, next_end_of_silence_s, notice_for
+from hivemind.alerting.notice import Notice, build_notice, next_end_of_silence_s
 from hivemind.alerting.senders import Senders
 from hivemind.exports.delivery import TargetAway, TargetRefuses
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
 from runtime.supervision.containment import explain
-from runtime.supervision.problems import end_problem, note_problem
+from runtime.supervision.problems import end_problem, record_problem
 from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
 
-_BEAT_AGAIN_S = 10.0
+_HEARTBEAT_RETRY_S = 10.0
 
 
-class Pace(Struct, frozen=True, kw_only=True):
+class NotificationTiming(Struct, frozen=True, kw_only=True):
     """The timing of alert notifications.
 
     Attributes:
@@ -52,7 +52,7 @@ class Pace(Struct, frozen=True, kw_only=True):
     repeat_s: float = 60.0
 
 
-FAST = Pace(gather_s=0.5, pause_s=0.5, retry_s=0.2)
+FAST_TIMING = NotificationTiming(gather_s=0.5, pause_s=0.5, retry_s=0.2)
 """Short intervals, for clusters that run on a single machine."""
 
 
@@ -71,7 +71,7 @@ class AlertNotifier:
         *,
         rng: random.Random,
         now_s: Callable[[], float],
-        pace: Pace | None = None,
+        pace: NotificationTiming | None = None,
         describe_crash_loop: Callable[[], str] = str,
     ) -> None:
         self._describe_crash_loop = describe_crash_loop
@@ -81,7 +81,7 @@ class AlertNotifier:
         self._senders = senders
         self._rng = rng
         self._now_s = now_s
-        self._pace = pace or Pace()
+        self._pace = pace or NotificationTiming()
         self._leads = False
         self._problems: dict[str, str] = {}
         self._sent = 0
@@ -124,15 +124,15 @@ class AlertNotifier:
 
     async def _send_notices(self, receiver: AlertReceiver) -> None:
         if receiver.heartbeat is not None:
-            await self._beat(receiver, duration_s(receiver.heartbeat.interval))
+            await self._send_heartbeats(receiver, duration_s(receiver.heartbeat.interval))
         pauses = Backoff(first_s=self._pace.retry_s, last_s=self._pace.last_retry_s)
         repeat_at = trio.current_time()
         while True:
-            notice = await self._due(receiver, repeat_at)
+            notice = await self._wait_for_notice(receiver, repeat_at)
             try:
                 refused = await self._senders.send(receiver, notice)
             except (TargetAway, TargetRefuses) as error:
-                self._failed(receiver.name, str(error))
+                self._record_failure(receiver.name, str(error))
                 asked_s = error.retry_after_s if isinstance(error, TargetAway) else 0.0
                 await trio.sleep(max(asked_s, pauses.next_s() * self._rng.uniform(0.5, 1.0)))
                 continue
@@ -146,11 +146,11 @@ class AlertNotifier:
             self._sent += 1
             pauses.reset()
             repeat_at = trio.current_time() + self._pace.repeat_s
-            if notice.is_news:
+            if notice.has_changes:
                 await self._record(receiver, notice)
                 await trio.sleep(self._pace.pause_s)
 
-    async def _beat(self, receiver: AlertReceiver, interval_s: float) -> NoReturn:
+    async def _send_heartbeats(self, receiver: AlertReceiver, interval_s: float) -> NoReturn:
         """Send periodic heartbeats to an external monitor, as a dead man's switch.
 
         A leader without a majority steps down, which stops the heartbeats.
@@ -166,25 +166,25 @@ class AlertNotifier:
             except (TargetAway, TargetRefuses) as error:
                 problem = str(error)
             if problem:
-                self._failed(receiver.name, problem)
+                self._record_failure(receiver.name, problem)
             else:
                 self._problems.pop(receiver.name, None)
                 end_problem("alerts_not_sent", subject=receiver.name)
                 self._sent += 1
             # Retry soon, so that the monitor does not mistake one lost request for a dead cluster.
-            await trio.sleep(min(interval_s, _BEAT_AGAIN_S) if problem else interval_s)
+            await trio.sleep(min(interval_s, _HEARTBEAT_RETRY_S) if problem else interval_s)
 
-    async def _due(self, receiver: AlertReceiver, repeat_at: float) -> Notice:
+    async def _wait_for_notice(self, receiver: AlertReceiver, repeat_at: float) -> Notice:
         """Wait until a notification is due for the receiver, and return it."""
         fsm = self._fsm
         repeats = receiver.alertmanager is not None
         while True:
             state, now_s = fsm.state, self._now_s()
-            notice = notice_for(state, receiver, now_s)
-            if notice.is_news:
+            notice = build_notice(state, receiver, now_s)
+            if notice.has_changes:
                 await trio.sleep(self._pace.gather_s)
-                notice = notice_for(fsm.state, receiver, self._now_s())
-                if notice.is_news:
+                notice = build_notice(fsm.state, receiver, self._now_s())
+                if notice.has_changes:
                     return notice
                 continue
             wait_s = next_end_of_silence_s(state, now_s) - now_s
@@ -202,10 +202,10 @@ class AlertNotifier:
         command = RecordSentAlerts(
             receiver=receiver.name, begun=notice.begun, ended=[alert.id for alert in notice.ended]
         )
-        await insist(self._proposer, command)
+        await retry_until_committed(self._proposer, command)
 
-    def _failed(self, name: str, reason: str) -> None:
+    def _record_failure(self, name: str, reason: str) -> None:
         if name not in self._problems:
             log.warning("alerts_not_sent", receiver=name, reason=reason)
         self._problems[name] = reason
-        note_problem("alerts_not_sent", reason, subject=name, again_s=self._pace.last_retry_s)
+        record_problem("alerts_not_sent", reason, subject=name, again_s=self._pace.last_retry_s)

@@ -9,12 +9,12 @@ import msgspec
 from msgspec import Struct
 
 from consensus.model.alert_receiver import OAuth2Client
-from hivemind.exports.answers import explain_answer, shorten
+from hivemind.exports.answers import explain_response, shorten
 from hivemind.exports.delivery import TargetAway
-from hivemind.exports.http_target import fetch_answer
+from hivemind.exports.http_target import fetch_response
 
 
-class _TokenAnswer(Struct, frozen=True):
+class _TokenResponse(Struct, frozen=True):
     access_token: str = ""
     error: str = ""
     error_description: str = ""
@@ -32,14 +32,14 @@ async def fetch_token(http: httpx2.AsyncClient, client: OAuth2Client, client_sec
         **({"scope": client.scope} if client.scope else {}),
     }
     url = client.token_url
-    answer = await fetch_answer(url, http.post(url, data=form, headers={"Accept": "application/json"}))
+    answer = await fetch_response(url, http.post(url, data=form, headers={"Accept": "application/json"}))
     try:
-        found = msgspec.json.decode(answer.content, type=_TokenAnswer)
+        found = msgspec.json.decode(answer.content, type=_TokenResponse)
     except (msgspec.DecodeError, UnicodeDecodeError):
-        found = _TokenAnswer()
+        found = _TokenResponse()
     if answer.is_success and re.fullmatch("[ -~]+", found.access_token):
         return found.access_token
     if found.error:
         reason = ": ".join(filter(None, (found.error, found.error_description)))
         raise TargetAway(f"{url} responded with {answer.status_code}: {shorten(reason)}")
-    raise TargetAway(f"{url} responded without an access token" if answer.is_success else explain_answer(url, answer))
+    raise TargetAway(f"{url} responded without an access token" if answer.is_success else explain_response(url, answer))

@@ -18,7 +18,7 @@ from consensus.model.alert import Alert
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.replica.state_machine import StateMachine
 from hivemind.alerting.notice import Notice, should_receive
-from hivemind.alerting.notifier import Pace
+from hivemind.alerting.notifier import NotificationTiming
 from hivemind.alerting.senders import Senders
 from hivemind.exports.delivery import TargetAway, TargetRefuses
 from runtime.backoff import Backoff
@@ -41,7 +41,13 @@ class QuorumNotifier:
     """Notifies alert receivers when the quorum is lost and when it is restored. `now_s` returns Unix time."""
 
     def __init__(
-        self, fsm: StateMachine, quorum: Quorum, senders: Senders, *, now_s: Callable[[], float], pace: Pace
+        self,
+        fsm: StateMachine,
+        quorum: Quorum,
+        senders: Senders,
+        *,
+        now_s: Callable[[], float],
+        pace: NotificationTiming,
     ) -> None:
         self._fsm = fsm
         self._quorum = quorum

@@ -17,14 +17,14 @@ from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import AlertReceiver, EmailTarget, is_url
 from hivemind.alerting import mail, messages, oauth2
 from hivemind.alerting.notice import Notice
-from hivemind.exports.answers import check_answer
+from hivemind.exports.answers import check_response
 from hivemind.exports.delivery import TargetAway, TargetRefuses
-from hivemind.exports.http_target import authorization, fetch_answer
+from hivemind.exports.http_target import authorization, fetch_response
 from runtime.request_errors import describe_error
 from runtime.user_urls import UserUrls
 
 TIMEOUT_S = 15.0
-_NO_PASSWORDS = re.compile("basic authentication is (disabled|not supported)", re.IGNORECASE)
+_BASIC_AUTH_DISABLED = re.compile("basic authentication is (disabled|not supported)", re.IGNORECASE)
 """Matches the errors with which Microsoft 365 rejects password authentication."""
 _BOT_TOKEN = re.compile(rb"[0-9]+:[\w-]+")
 _JSON = {"Content-Type": "application/json"}
@@ -72,29 +72,29 @@ class Senders:
         if receiver.email is not None:
             return await self._mail(receiver.email, notice, secret)
         if receiver.slack is not None:
-            await self._post("Slack", _url_in(secret, receiver.secret), messages.slack(notice))
+            await self._post("Slack", _read_url_secret(secret, receiver.secret), messages.format_slack(notice))
         elif receiver.discord is not None:
-            await self._post("Discord", _url_in(secret, receiver.secret), messages.discord(notice))
+            await self._post("Discord", _read_url_secret(secret, receiver.secret), messages.format_discord(notice))
         elif receiver.telegram is not None:
             if secret is None or not _BOT_TOKEN.fullmatch(secret):
                 raise TargetAway(f"secret {receiver.secret!r} is not a bot's token, such as 123456:ABC-DEF")
             url = f"{receiver.telegram.url.rstrip('/')}/bot{secret.decode()}/sendMessage"
-            await self._post("Telegram", url, messages.telegram(notice, receiver.telegram))
+            await self._post("Telegram", url, messages.format_telegram(notice, receiver.telegram))
         elif receiver.ntfy is not None:
-            await self._post("ntfy", receiver.ntfy.url, messages.ntfy(notice, receiver.ntfy), secret)
+            await self._post("ntfy", receiver.ntfy.url, messages.format_ntfy(notice, receiver.ntfy), secret)
         elif receiver.heartbeat is not None:
             async with self._urls.client(timeout_s=TIMEOUT_S) as client:
-                request = client.get(_url_in(secret, receiver.secret))
-                check_answer("the monitor", await fetch_answer("the monitor", request))
+                request = client.get(_read_url_secret(secret, receiver.secret))
+                check_response("the monitor", await fetch_response("the monitor", request))
         elif receiver.alertmanager is not None:
             url = receiver.alertmanager.url.rstrip("/")
-            await self._post(url, f"{url}/api/v2/alerts", messages.alertmanager(notice, self._now_s()), secret)
+            await self._post(url, f"{url}/api/v2/alerts", messages.format_alertmanager(notice, self._now_s()), secret)
         elif receiver.webhook is not None:
-            body = messages.webhook(notice, receiver.name, self._now_s())
+            body = messages.format_webhook(notice, receiver.name, self._now_s())
             if url := receiver.webhook.url:
                 await self._post(url, url, body, secret)
             else:
-                await self._post("the webhook", _url_in(secret, receiver.secret), body)
+                await self._post("the webhook", _read_url_secret(secret, receiver.secret), body)
         return ""
 
     async def _post(self, name: str, url: str, body: Any, login: bytes | None = None) -> None:
@@ -102,11 +102,11 @@ class Senders:
         headers: Mapping[str, str] = _JSON if login is None else {**_JSON, "Authorization": authorization(login)}
         async with self._urls.client(timeout_s=TIMEOUT_S) as client:
             request = client.post(url, content=msgspec.json.encode(body), headers=dict(headers))
-            check_answer(name, await fetch_answer(name, request))
+            check_response(name, await fetch_response(name, request))
 
     async def _mail(self, target: EmailTarget, notice: Notice, secret: bytes | None) -> str:
         try:
-            message = messages.email(notice, target, self._now_s())
+            message = messages.format_email(notice, target, self._now_s())
         except (ValueError, AttributeError, IndexError, HeaderParseError) as error:
             # Python's parser raises all of these for broken addresses, which earlier versions have stored.
             raise TargetAway("`from` or `to` has an address that cannot be written in a message") from error
@@ -121,11 +121,11 @@ class Senders:
             return await trio.to_thread.run_sync(mail.submit, message, target, addresses, login, abandon_on_cancel=True)
         except (OSError, UnicodeError, smtplib.SMTPException, httpx2.ConnectError) as error:
             reason = " ".join(_reason(error).split())
-            advice = "; use `oauth2` instead" if _NO_PASSWORDS.search(reason) else ""
+            advice = "; use `oauth2` instead" if _BASIC_AUTH_DISABLED.search(reason) else ""
             raise TargetAway(f"{target.server}: {reason}{advice}") from error
 
 
-def _url_in(secret: bytes | None, name: str) -> str:
+def _read_url_secret(secret: bytes | None, name: str) -> str:
     url = (secret or b"").decode("utf-8", "replace")
     if not is_url(url):
         raise TargetAway(f"secret {name!r} is not a URL")

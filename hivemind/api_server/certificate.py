@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
 
 from consensus import clock, durable
-from hivemind.certificates.cluster_signed import LIFETIME, signed
+from hivemind.certificates.cluster_signed import LIFETIME, issue_server_certificate
 from hivemind.client.pinning import API_NAME
 from hivemind.peer.ca import CLOCK_SKEW_S, ClusterCA
 
@@ -32,7 +32,7 @@ class CertificateFiles(Struct, frozen=True):
     key: Path
 
 
-def names_of(node_id: str, addresses: Iterable[str]) -> tuple[str, ...]:
+def list_certificate_names(node_id: str, addresses: Iterable[str]) -> tuple[str, ...]:
     """Return the subject alternative names for this node's certificate.
 
     These are its node ID, its hostname, localhost, its IP addresses and `API_NAME`.
@@ -44,7 +44,9 @@ def names_of(node_id: str, addresses: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys([node_id, *hosts, "localhost", *known, "127.0.0.1", "::1", API_NAME]))
 
 
-def still_good(files: CertificateFiles, chain_pem: str | None, names: Iterable[str], *, now: datetime) -> bool:
+def is_certificate_current(
+    files: CertificateFiles, chain_pem: str | None, names: Iterable[str], *, now: datetime
+) -> bool:
     """Return whether the files hold a matching key and a certificate for `names` that is not due for renewal.
 
     `chain_pem` is the chain that must follow the certificate, or None to accept any chain.
@@ -81,7 +83,7 @@ def write(
         )
         files.key.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         durable.write(files.key, key_pem)
-    certificate = signed(ca, key.public_key(), names, now, clock_skew=timedelta(seconds=CLOCK_SKEW_S))
+    certificate = issue_server_certificate(ca, key.public_key(), names, now, clock_skew=timedelta(seconds=CLOCK_SKEW_S))
     chain = (chain_pem or ca.certificate_pem).encode()
     durable.write(files.certificate, certificate.public_bytes(serialization.Encoding.PEM) + chain)
 

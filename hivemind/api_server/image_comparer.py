@@ -14,7 +14,7 @@ import structlog
 import trio
 
 from consensus.model.image import repository
-from hivemind.api_server.image_resolver import ANSWER_TIMEOUT_S
+from hivemind.api_server.image_resolver import REGISTRY_TIMEOUT_S
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 from runtime.engine.registry_access import open_registry
@@ -24,7 +24,7 @@ from runtime.registry.reading import BlobUnavailable
 
 log = structlog.get_logger()
 
-_MOST_CACHED = 256
+_MAX_CACHE_ENTRIES = 256
 _Read = Callable[[str], Awaitable[Manifest]]
 
 
@@ -48,7 +48,7 @@ class ImageComparer:
 
     async def __call__(self, image: str, namespace: str, old: str, new: str, architectures: Collection[str]) -> bool:
         try:
-            with trio.fail_after(ANSWER_TIMEOUT_S):
+            with trio.fail_after(REGISTRY_TIMEOUT_S):
                 turn = self._turns.setdefault(repository(image), trio.Lock())
                 async with turn, self._open(image, namespace) as read:
                     for architecture in architectures:
@@ -78,7 +78,7 @@ class ImageComparer:
             key = namespace, digest
             manifest = self._cache.pop(key) if key in self._cache else await fetch(digest)
             self._cache[key] = manifest
-            if len(self._cache) > _MOST_CACHED:
+            if len(self._cache) > _MAX_CACHE_ENTRIES:
                 del self._cache[next(iter(self._cache))]
             return manifest
 

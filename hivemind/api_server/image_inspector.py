@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from consensus.model.image import digest_in, repository
-from hivemind.api_server.image_resolver import ANSWER_TIMEOUT_S, INSPECT_TIMEOUT_S
+from hivemind.api_server.image_resolver import INSPECT_TIMEOUT_S, REGISTRY_TIMEOUT_S
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 from runtime.engine.image_facts import ImageFacts, fetch_facts, read_configuration
@@ -21,7 +21,7 @@ from runtime.registry.reading import BlobUnavailable
 
 log = structlog.get_logger()
 
-_MOST_CACHED = 256
+_MAX_CACHE_ENTRIES = 256
 
 
 class ImageInspector:
@@ -59,14 +59,14 @@ class ImageInspector:
         key = image, namespace
         if key not in self._cache and digest_in(image) and (facts := await self._fetch(image, namespace)) is not None:
             self._cache[key] = facts
-            if len(self._cache) > _MOST_CACHED:
+            if len(self._cache) > _MAX_CACHE_ENTRIES:
                 del self._cache[next(iter(self._cache))]
         return self._cache.get(key)
 
     async def _fetch(self, image: str, namespace: str) -> ImageFacts | None:
         host, _, path = repository(image).partition("/")
         try:
-            with trio.fail_after(ANSWER_TIMEOUT_S):
+            with trio.fail_after(REGISTRY_TIMEOUT_S):
                 content = self._held and await self._held.read_configuration(namespace, digest_in(image))
                 if content:
                     return read_configuration(content)

@@ -21,11 +21,11 @@ from runtime.tasks.image_pulls import ImagePulls
 
 log = structlog.get_logger()
 
-ANSWER_TIMEOUT_S = 5.0
+REGISTRY_TIMEOUT_S = 5.0
 """How long a deploy waits for the registry. A distant registry responds in 1 to 2 s, including its token server."""
 INSPECT_TIMEOUT_S = 1.0
 """How long a deploy waits for this node's engine to inspect an image. That normally takes a few milliseconds."""
-SILENCE_S = 30.0
+REGISTRY_COOLDOWN_S = 30.0
 """How long deploys skip a registry after a request to it has timed out."""
 
 
@@ -67,12 +67,12 @@ class ImageResolver:
             raise ImageUnresolved(f"registry {host} did not respond in time a moment ago")
         login = None
         try:
-            with trio.fail_after(ANSWER_TIMEOUT_S):
+            with trio.fail_after(REGISTRY_TIMEOUT_S):
                 login = await self._logins.login_for(image, namespace)
                 resolved = await self._engine.look_up(image, login=login)
         except trio.TooSlowError:
-            self._silent_until_s[host] = self._now_s() + SILENCE_S
-            raise ImageUnresolved(f"registry {host} did not respond within {ANSWER_TIMEOUT_S:g} s") from None
+            self._silent_until_s[host] = self._now_s() + REGISTRY_COOLDOWN_S
+            raise ImageUnresolved(f"registry {host} did not respond within {REGISTRY_TIMEOUT_S:g} s") from None
         except ImageNotFound as error:
             raise ImageMissing(str(error)) from error
         except RegistryRefused as error:

@@ -28,8 +28,8 @@ from hivemind.installation.script import script
 from runtime import oom_scores
 from runtime.container_access import GatewayError
 
-_PIECE_BYTES = 1 << 18
-_MOST_TOKENS = 200
+_CHUNK_BYTES = 1 << 18
+_MAX_TOKENS = 200
 """The maximum number of join tokens for which a download carries a proof of authenticity.
 
 All proofs go into one header, which Python's HTTP client limits to 64 KiB.
@@ -79,7 +79,7 @@ class Installer:
         file, digest = await self._pack_once()
         proofs = [unpack.proof(each, nonce=nonce, digest=digest) for each in secret_hashes(self._fsm.state)]
         size = os.fstat(file.fileno()).st_size
-        return Program(size, {unpack.PROOF_HEADER: " ".join(proofs)}, _pieces(file, size))
+        return Program(size, {unpack.PROOF_HEADER: " ".join(proofs)}, _read_chunks(file, size))
 
     @asynccontextmanager
     async def download(self, _: None) -> AsyncIterator[AsyncIterator[bytes]]:
@@ -88,13 +88,13 @@ class Installer:
             file, _digest = await self._pack_once()
         except (Unavailable, OSError) as error:
             raise GatewayError(str(error)) from error
-        async with _pieces(file, os.fstat(file.fileno()).st_size) as pieces:
+        async with _read_chunks(file, os.fstat(file.fileno()).st_size) as pieces:
             yield pieces
 
     async def _pack_once(self) -> tuple[IO[bytes], str]:
         async with self._packing:
             if self._archive is None:
-                self._archive = await trio.to_thread.run_sync(_packed, self._folder)
+                self._archive = await trio.to_thread.run_sync(_build_archive, self._folder)
             return self._archive
 
 
@@ -110,10 +110,10 @@ def secret_hashes(state: State) -> list[str]:
     if state.cluster is None:
         raise Unavailable("this node does not know its cluster yet")
     newest = sorted(state.join_tokens.values(), key=lambda token: token.created_at_s, reverse=True)
-    return [state.cluster.join_secret_hash, *(token.secret_hash for token in newest[:_MOST_TOKENS])]
+    return [state.cluster.join_secret_hash, *(token.secret_hash for token in newest[:_MAX_TOKENS])]
 
 
-def _packed(folder: Path) -> tuple[IO[bytes], str]:
+def _build_archive(folder: Path) -> tuple[IO[bytes], str]:
     """Build the Hivemind archive in an anonymous temporary file. Return the file and its SHA-256 digest."""
     file = tempfile.TemporaryFile(dir=folder)  # noqa: SIM115 It stays open.
     # Use a subprocess, because packing would hold this process's GIL for several seconds.
@@ -132,9 +132,9 @@ def _packed(folder: Path) -> tuple[IO[bytes], str]:
 
 
 @asynccontextmanager
-async def _pieces(file: IO[bytes], size: int) -> AsyncIterator[AsyncIterator[bytes]]:
+async def _read_chunks(file: IO[bytes], size: int) -> AsyncIterator[AsyncIterator[bytes]]:
     async def read() -> AsyncIterator[bytes]:
-        for start in range(0, size, _PIECE_BYTES):
-            yield await trio.to_thread.run_sync(os.pread, file.fileno(), _PIECE_BYTES, start)
+        for start in range(0, size, _CHUNK_BYTES):
+            yield await trio.to_thread.run_sync(os.pread, file.fileno(), _CHUNK_BYTES, start)
 
     yield read()

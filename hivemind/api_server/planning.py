@@ -16,7 +16,7 @@ from consensus.outcomes import Refusal
 from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.orchestrator_deps import node_metrics_of
 from hivemind.orchestrator.dry_run import dry_run
-from hivemind.orchestrator.scheduler.place import Explained
+from hivemind.orchestrator.scheduler.place import ExplainedPlacement
 from membership import Membership
 
 
@@ -33,10 +33,10 @@ class Planner:
         plan = await trio.to_thread.run_sync(run, abandon_on_cancel=True)
         if isinstance(plan, Refusal):
             return plan
-        return DeployPlan([_planned(replica) for replica in plan.replicas], plan.preempted)
+        return DeployPlan([_to_planned_replica(replica) for replica in plan.replicas], plan.preempted)
 
 
-def _planned(replica: Explained) -> PlannedReplica:
+def _to_planned_replica(replica: ExplainedPlacement) -> PlannedReplica:
     score = replica.score
     parts = None
     if score is not None:
@@ -44,14 +44,14 @@ def _planned(replica: Explained) -> PlannedReplica:
         parts = ScoreParts(total=round(score.total, 4), **figures)
     return PlannedReplica(
         node_id=replica.placement.node_id,
-        message=replica.placement.message or _reason(replica),
+        message=replica.placement.message or _explain_placement(replica),
         score=parts,
         replicas_there=replica.replicas_there,
         turned_down=list(replica.turned_down),
     )
 
 
-def _reason(replica: Explained) -> str:
+def _explain_placement(replica: ExplainedPlacement) -> str:
     """Explain why the replica would be placed on its node, or return "" if it would get no node."""
     score = replica.score
     if score is None:

@@ -15,10 +15,10 @@ from hivemind.api_server.tls import ApiCertificates
 from hivemind.config import DaemonConfig
 from runtime.addresses.listeners import AddressChanges
 from runtime.network.tcp_port import listen_tcp
-from runtime.registry.door import Door
-from runtime.supervision.containment import contain
+from runtime.registry.door import RegistryListener
+from runtime.supervision.containment import report_error
 from runtime.supervision.restarts import StartSignal
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 
 GRACE_S = 6.0
 """How long in-flight requests may continue during shutdown. This keeps the whole shutdown under 10 s."""
@@ -40,7 +40,7 @@ class ApiServer:
         config: DaemonConfig,
         deps: api_deps.Deps,
         certificates: ApiCertificates | None,
-        door: Door,
+        door: RegistryListener,
         proxied: AsyncIterable[trio.SocketStream],
         from_runs: AsyncIterable[trio.SocketStream],
         floating: AddressChanges,
@@ -49,18 +49,20 @@ class ApiServer:
         if certificates is not None:
             deps = replace(deps, public_key_pin=certificates.public_key_pin)
         # Build the app now, before the node joins gossip, so that this slow step does not stall gossip.
-        self._app = create_app(replace(deps, contain=contain))
+        self._app = create_app(replace(deps, contain=report_error))
         self.services = self._app.dispatcher.services
         self._certificates = certificates
         self._door = door
         self._proxied = proxied
         self._from_runs = from_runs
         self._floating = floating
-        self._tls = None if certificates is None else Tls(context=certificates.context, also_plain=config.answers_plain)
+        self._tls = (
+            None if certificates is None else Tls(context=certificates.context, also_plain=config.accepts_plain_http)
+        )
         self.shutdown = trio.Event()
         self._running = trio.Lock()
 
-    async def prepare(self) -> list[Part]:
+    async def prepare(self) -> list[Component]:
         """Load the TLS files, and return the background components that keep them up to date.
 
         Raises:

@@ -23,14 +23,14 @@ from hivemind.lifecycle.errors import StartupError
 from hivemind.peer.ca import ClusterCA
 from hivemind.peer.identity import Identity
 from runtime.addresses.listeners import AddressChanges
-from runtime.supervision.problems import note_problem
-from runtime.supervision.supervisor import Part
+from runtime.supervision.problems import record_problem
+from runtime.supervision.supervisor import Component
 
 log = structlog.get_logger()
 
-LOOK_S = 2.0
+FILE_POLL_S = 2.0
 """The interval for checking the files for changes. A check costs a few stat(2) calls."""
-OWN_LOOK_S = 30.0
+RENEWAL_POLL_S = 30.0
 """The interval for checking the node's own certificate. A clock correction can invalidate it at any time."""
 
 
@@ -69,16 +69,16 @@ class TlsFiles:
         """Load the certificate and key. Raises StartupError if the files cannot be used."""
         try:
             self._seen = self._state()
-            self._context = self._make()
+            self._context = self._make_context()
         except (OSError, ValueError) as error:
             paths = ", ".join(map(str, self._paths()))
             raise StartupError(f"TLS: expected a certificate, its key and PEM files ({paths}): {error}") from error
 
     async def run(self) -> None:
         while True:
-            await trio.sleep(LOOK_S)
+            await trio.sleep(FILE_POLL_S)
             if problem := await trio.to_thread.run_sync(self._reload_if_changed):
-                note_problem("tls_reload_failed", problem, again_s=LOOK_S)
+                record_problem("tls_reload_failed", problem, again_s=FILE_POLL_S)
 
     def _reload_if_changed(self) -> str:
         """Reload the files if they have changed. Return the error message if that fails, and otherwise ""."""
@@ -86,7 +86,7 @@ class TlsFiles:
             now = self._state()
             if now == self._seen:
                 return ""
-            self._context = self._make()
+            self._context = self._make_context()
         except (OSError, ValueError) as error:
             log.warning("tls_reload_failed", error=str(error))
             return str(error)
@@ -100,7 +100,7 @@ class TlsFiles:
     def _state(self) -> tuple[tuple[int, int], ...]:
         return tuple((stat.st_mtime_ns, stat.st_ino) for stat in (path.stat() for path in self._paths()))
 
-    def _make(self) -> ssl.SSLContext:
+    def _make_context(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.set_alpn_protocols(["http/1.1"])
@@ -109,11 +109,11 @@ class TlsFiles:
             context.verify_mode = ssl.CERT_REQUIRED
             context.load_verify_locations(self._client_ca)
         if self._pinned is not None:
-            context.sni_callback = self._choose
+            context.sni_callback = self._choose_context_by_sni
         self.public_key_pin = certificate.public_key_pin(self._files.certificate)
         return context
 
-    def _choose(self, connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _: object) -> None:
+    def _choose_context_by_sni(self, connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _: object) -> None:
         if name == API_NAME and self._pinned is not None and (context := self._pinned()) is not None:
             connection.context = context
 
@@ -145,20 +145,20 @@ class ApiCertificates:
             self._given = TlsFiles(given, config.tls_client_ca, self._own_context)
         self._waits = config.tls == "auto"
 
-    async def prepare(self) -> list[Part]:
+    async def prepare(self) -> list[Component]:
         """Load the configured files, and return the background components that keep all certificates up to date.
 
         Raises:
             StartupError: the files cannot be used.
         """
-        parts = [Part("api-certificate", self._keep_own, optional=False)]
+        parts = [Component("api-certificate", self._keep_renewing, optional=False)]
         if self._given is not None:
             await trio.to_thread.run_sync(self._given.load)
-            parts.append(Part("tls-files", self._given.run, optional=False))
+            parts.append(Component("tls-files", self._given.run, optional=False))
         elif self._waits:
             await self.renew()
         if self._client_ca is not None:
-            parts.append(Part("tls-client-ca", self._follow_client_ca, optional=False))
+            parts.append(Component("tls-client-ca", self._follow_client_ca, optional=False))
         return parts
 
     async def context(self) -> ssl.SSLContext:
@@ -182,11 +182,11 @@ class ApiCertificates:
         await self._has_own.wait()
         await self._own.run()
 
-    async def _keep_own(self) -> None:
+    async def _keep_renewing(self) -> None:
         while True:
             changed = self._floating.watch()
             await self.renew()
-            with trio.move_on_after(OWN_LOOK_S):
+            with trio.move_on_after(RENEWAL_POLL_S):
                 await changed.wait()
 
     async def renew(self) -> None:
@@ -195,8 +195,10 @@ class ApiCertificates:
         Issuing a new certificate waits for the CA's key to be in this node's copy of the cluster state.
         """
         async with self._renewing:
-            names = certificate.names_of(self._node_id, [*self._own_addresses, *sorted(self._fsm.state.addresses)])
-            if not await trio.to_thread.run_sync(self._is_good, self._find_cluster(), names):
+            names = certificate.list_certificate_names(
+                self._node_id, [*self._own_addresses, *sorted(self._fsm.state.addresses)]
+            )
+            if not await trio.to_thread.run_sync(self._is_current, self._find_cluster(), names):
                 while (cluster := self._find_cluster()) is None:
                     await self._fsm.watch.wait_past(self._fsm.watch.index)
                 await trio.to_thread.run_sync(self._write, cluster, names)
@@ -211,13 +213,13 @@ class ApiCertificates:
         cluster = self._fsm.state.cluster
         return cluster if cluster is not None and cluster.ca_step >= self._identity.ca_step else None
 
-    def _is_good(self, cluster: Cluster | None, names: tuple[str, ...]) -> bool:
+    def _is_current(self, cluster: Cluster | None, names: tuple[str, ...]) -> bool:
         if cluster is not None:
             chain_pem: str | None = cluster.ca_chain_pem
         else:
             # After a CA rotation, only the cluster state has the chain.
             chain_pem = None if self._identity.ca_step else self._identity.ca_pems[0]
-        return certificate.still_good(self._files, chain_pem, names, now=certificate.utc_now())
+        return certificate.is_certificate_current(self._files, chain_pem, names, now=certificate.utc_now())
 
     def _write(self, cluster: Cluster, names: tuple[str, ...]) -> None:
         ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *self._member_keys.all)

@@ -34,8 +34,8 @@ _CALL_TIMEOUT_S = _TRANSFER_TIMEOUT_S + _ELECTION_TIMEOUT_S + 1.0
 _CHUNK_BYTES = 64 * 1024
 
 
-class Upkeep:
-    """Implements the API's ClusterUpkeep interface. `folder` holds a backup's temporary file while it is sent."""
+class ClusterMaintenance:
+    """Implements the API's ClusterMaintenance interface. `folder` holds a backup's temporary file while it is sent."""
 
     def __init__(self, raft: RaftNode, channel: PeerChannel, *, folder: Path) -> None:
         self._raft = raft
@@ -45,7 +45,7 @@ class Upkeep:
     async def transfer_leadership(self, to: str | None) -> str:
         """Ask the leader, which may be another node, to transfer leadership. Return the new leader's ID.
 
-        See ClusterUpkeep.
+        See ClusterMaintenance.
         """
         leader_id = self._raft.leader_id
         if leader_id is None:
@@ -93,7 +93,7 @@ class Upkeep:
 
     @asynccontextmanager
     async def backup(self) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Stream a backup of this node's copy of the replicated state. See ClusterUpkeep."""
+        """Stream a backup of this node's copy of the replicated state. See ClusterMaintenance."""
         path = trio.Path(self._folder / f"backup.{secrets.token_hex(4)}")
         try:
             try:

@@ -20,12 +20,12 @@ from consensus.log.features import RECORDED_CHECKS
 from consensus.model.backup_policy import CheckReport, StackBackup
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.queries.stack_backups import apply_presence, find_expected, get_stack_backup
-from consensus.replica.attempts import insist
+from consensus.replica.attempts import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backups.checks import REQUEST_WAIT_S, CheckProgress, add_expected, list_manifests, summarize
 from runtime.backups.repository.repository import Repository
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 from runtime.volumes.backups.retries import StoreUnavailable, fail_fast
 from runtime.volumes.backups.store import StoreError
 
@@ -39,7 +39,7 @@ _PAUSE_FACTOR = 100
 _MAX_ERROR_CHARACTERS = 2000
 
 
-class _Request:
+class _CheckRequest:
     """A user-requested check that callers can wait for. `problem` says why it has no result."""
 
     def __init__(self) -> None:
@@ -56,7 +56,7 @@ class BackupChecker:
 
     def __init__(self, fsm: StateMachine, proposer: Proposer, open_repository: Callable[[], Repository]) -> None:
         self._fsm, self._proposer, self._open = fsm, proposer, open_repository
-        self._requests: dict[str, _Request] = {}
+        self._requests: dict[str, _CheckRequest] = {}
         self._requested = trio.Event()
         self._paused_until_s: dict[str, float] = {}
 
@@ -65,7 +65,7 @@ class BackupChecker:
 
         Pending requests for the same stack share one check.
         """
-        requests = [self._requests.setdefault(stack, _Request()) for stack in stacks]
+        requests = [self._requests.setdefault(stack, _CheckRequest()) for stack in stacks]
         self._requested.set()
         with trio.move_on_after(REQUEST_WAIT_S):
             for each in requests:
@@ -76,14 +76,14 @@ class BackupChecker:
         while True:
             requests, self._requests, self._requested = self._requests, {}, trio.Event()
             with fail_fast():
-                await self._review_all(requests)
+                await self._check_all_due(requests)
             with trio.move_on_after(POLL_S):
                 await self._requested.wait()
 
     def _get_access(self) -> RepositoryAccess | None:
         return None if (policy := self._fsm.state.backup_policy) is None else policy.access
 
-    async def _review_all(self, requests: Mapping[str, _Request]) -> None:
+    async def _check_all_due(self, requests: Mapping[str, _CheckRequest]) -> None:
         if (access := self._get_access()) is None:
             return
         # Read the rows before listing the repository, so that the listing includes every backup that the rows know of.
@@ -96,19 +96,21 @@ class BackupChecker:
             listed = error
         for stack in dict.fromkeys([*requests, *sorted(rows)]):
             problem = "the check has failed"
-            with contained(f"check of stack {stack}"):
+            with catch_and_report(f"check of stack {stack}"):
                 if (row := rows.get(stack)) is None or row.last is None:
                     problem = ""
                 elif isinstance(listed, StoreError):
                     is_lost = not isinstance(listed, StoreUnavailable)
                     problem = await self._record_failure(access, row, listed, is_lost=is_lost)
                 else:
-                    problem = await self._review(access, row, listed.get(stack, {}), is_requested=stack in requests)
+                    problem = await self._check_if_due(
+                        access, row, listed.get(stack, {}), is_requested=stack in requests
+                    )
             if stack in requests:
                 requests[stack].end(problem)
             await trio.lowlevel.checkpoint()
 
-    async def _review(
+    async def _check_if_due(
         self, access: RepositoryAccess, row: StackBackup, listed: Mapping[str, str], *, is_requested: bool
     ) -> str:
         """Check a stack if necessary. Return why the check produced no result, or "" if there was no such problem.
@@ -155,7 +157,7 @@ class BackupChecker:
         if change := self._explain_change(access, row):
             return change
         if self._fsm.state.feature_level >= RECORDED_CHECKS:
-            await insist(self._proposer, RecordBackupCheck(row.stack, row.next_number, report))
+            await retry_until_committed(self._proposer, RecordBackupCheck(row.stack, row.next_number, report))
         elif (good := find_expected(row)) is not None:
             await self._record_presence(row, report.damaged.get(good.point, ""))
         return ""
@@ -171,14 +173,14 @@ class BackupChecker:
         log.info("backups_not_checked", stack=row.stack, reason=reason)
         if not self._explain_change(access, row):
             if self._fsm.state.feature_level >= RECORDED_CHECKS and row.check.error != reason:
-                await insist(self._proposer, RecordBackupCheck(row.stack, row.next_number, error=reason))
+                await retry_until_committed(self._proposer, RecordBackupCheck(row.stack, row.next_number, error=reason))
             if is_lost:
                 await self._record_presence(row, reason)
         return f"the repository cannot be checked: {reason}"
 
     async def _record_presence(self, row: StackBackup, problem: str) -> None:
         if (good := find_expected(row)) is not None and apply_presence(row, good.point, problem) != row:
-            await insist(self._proposer, RecordPointPresence(row.stack, good.point, problem))
+            await retry_until_committed(self._proposer, RecordPointPresence(row.stack, good.point, problem))
 
 
 def _has_test_failed_since_check(row: StackBackup) -> bool:

@@ -15,7 +15,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.backup import Dump
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.recovery_point import VolumeEntry
 from runtime.backups.capture import services
 from runtime.backups.capture.services import Dumping, Finishing, Freezing, Opening, Step, VolumeFacts
@@ -75,14 +75,16 @@ class StackCapture:
     async def capture(self) -> None:
         if self._too_busy:
             problem = "a database was too busy for the freeze limit in an earlier backup"
-        elif not (problem := await self._try_instant(self._homes)):
+        elif not (problem := await self._try_consistent_capture(self._homes)):
             return
         self.warning = f"not captured as one consistent snapshot: {problem}"
         databases = [name for name in self._homes if name in self._dumps or self._facts[name].database]
         for name in databases:
             await self._capture_database(name, problem)
         for name in self._homes:
-            if name not in databases and (not self._facts[name].is_pooled or await self._try_instant([name])):
+            if name not in databases and (
+                not self._facts[name].is_pooled or await self._try_consistent_capture([name])
+            ):
                 await self._call(services.READ_LIVE, [name], Step)
 
     async def finish(self) -> list[VolumeEntry]:
@@ -102,7 +104,7 @@ class StackCapture:
             return ""
         return (
             f"the dump of volume {entry.name} lacks manually created accounts and grants, and databases that its user"
-            f" cannot read. To back up all of it, run `hivemind volume update {in_command(entry.name, self._stack)}"
+            f" cannot read. To back up all of it, run `hivemind volume update {format_for_command(entry.name, self._stack)}"
             " --pooled`"
         )
 
@@ -115,13 +117,13 @@ class StackCapture:
                 problem = f"its dump failed: {error}"
             else:
                 return
-        elif len(self._homes) > 1 and not (problem := await self._try_instant([name])):
+        elif len(self._homes) > 1 and not (problem := await self._try_consistent_capture([name])):
             return
         await self._call(services.READ_LIVE, [name], Step)
         if name.startswith("/"):
             place, advice = f"host path {name}", "Move it to a pooled volume"
         else:
-            command = f"hivemind volume update {in_command(name, self._stack)} --pooled"
+            command = f"hivemind volume update {format_for_command(name, self._stack)} --pooled"
             place, advice = f"volume {short(name)}", f"Move the volume to the storage pool with `{command}`"
         self.flaws.append(
             f"the database in {place} ({facts.database or self._dumps[name].preset}) was copied while in use, and the"
@@ -129,7 +131,7 @@ class StackCapture:
             f" {self._stack} --max-freeze DURATION`"
         )
 
-    async def _try_instant(self, volumes: Collection[str]) -> str:
+    async def _try_consistent_capture(self, volumes: Collection[str]) -> str:
         """Try to capture the volumes at one instant. Return why that failed, or "" on success.
 
         No node captures until all nodes have frozen their containers, and each checks that its freeze lasted until the

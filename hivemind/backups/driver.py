@@ -18,13 +18,13 @@ from consensus.model.backup_policy import CheckReport, PointReport, PointRun
 from consensus.queries import stack_backups
 from consensus.queries.host_path_backups import plan_host_paths
 from consensus.queries.stack_backups import get_stack_backup
-from consensus.replica.attempts import insist, try_command
+from consensus.replica.attempts import retry_until_committed, try_command
 from consensus.replica.proposer import Proposer
-from hivemind.backups.run import RunDeps, StackRun
+from hivemind.backups.run import RunDeps, StackBackupRun
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backups.checks import summarize
-from runtime.supervision.containment import contain, contained, explain
+from runtime.supervision.containment import catch_and_report, explain, report_error
 from runtime.volumes.backups.retries import fail_fast
 
 log = structlog.get_logger()
@@ -32,8 +32,8 @@ log = structlog.get_logger()
 _SWEEP_S = 60.0
 """The interval for rescanning all stacks, which discovers new stacks and volumes."""
 _POLL_S = 1.0
-_MOST_RUNS = 4
-_MOST_DELAY_S = 3600.0
+_MAX_CONCURRENT_BACKUPS = 4
+_MAX_DELAY_S = 3600.0
 """How long a backup may wait for a deploy or a restore. After that it fails, which raises an alert."""
 _INTERRUPTED = PointReport(error="the leader restarted or changed during the backup", is_interrupted=True)
 
@@ -49,10 +49,10 @@ class BackupDriver:
         self._raft = raft
 
     async def run(self) -> None:
-        await while_leading(self._raft, lambda _term: _Term(self._deps, self._proposer).run())
+        await while_leading(self._raft, lambda _term: _BackupScheduler(self._deps, self._proposer).run())
 
 
-class _Term:
+class _BackupScheduler:
     """The backup scheduler for one leadership term.
 
     Each node works on only one stack at a time, so two backups never wait for each other's slots.
@@ -80,8 +80,8 @@ class _Term:
                 rows, policies = state.stack_backups, state.backup_policies
                 del state
                 for stack in sorted(changed):
-                    with contained(f"backup of stack {stack}"):
-                        await self._review(stack)
+                    with catch_and_report(f"backup of stack {stack}"):
+                        await self._reschedule(stack)
                     await trio.lowlevel.checkpoint()
                 self._begin_due(nursery)
                 next_s = min((at_s for at_s, _ in self._due.values()), default=math.inf) - clock.now_s()
@@ -89,7 +89,7 @@ class _Term:
                 with trio.move_on_after(pause_s if rows or policies else math.inf):
                     await self._fsm.wait_for_change(stack_backups=rows, backup_policies=policies)
 
-    async def _review(self, stack: str) -> None:
+    async def _reschedule(self, stack: str) -> None:
         state, row = self._fsm.state, get_stack_backup(self._fsm.state, stack)
         self._due.pop(stack, None)
         if not stack_backups.is_covered(state, stack):
@@ -114,8 +114,8 @@ class _Term:
         now_s, busy = clock.now_s(), {node for nodes in self._active.values() for node in nodes}
         for _, stack in sorted((at_s, stack) for stack, (at_s, _) in self._due.items() if at_s <= now_s):
             nodes = self._due[stack][1]
-            if len(self._active) < _MOST_RUNS and stack not in self._active and busy.isdisjoint(nodes):
-                with contained(f"backup of stack {stack}"):
+            if len(self._active) < _MAX_CONCURRENT_BACKUPS and stack not in self._active and busy.isdisjoint(nodes):
+                with catch_and_report(f"backup of stack {stack}"):
                     if self._is_delayed(stack):
                         continue
                     del self._due[stack]
@@ -128,33 +128,37 @@ class _Term:
 
     def _is_delayed(self, stack: str) -> bool:
         if stack_backups.explain_delay(self._fsm.state, stack):
-            return trio.current_time() - self._delayed_s.setdefault(stack, trio.current_time()) < _MOST_DELAY_S
+            return trio.current_time() - self._delayed_s.setdefault(stack, trio.current_time()) < _MAX_DELAY_S
         self._delayed_s.pop(stack, None)
         return False
 
     async def _back_up(self, stack: str) -> None:
-        with contained(f"backup of stack {stack}"):
-            await insist(self._proposer, BeginStackBackup(stack, get_stack_backup(self._fsm.state, stack).next_number))
+        with catch_and_report(f"backup of stack {stack}"):
+            await retry_until_committed(
+                self._proposer, BeginStackBackup(stack, get_stack_backup(self._fsm.state, stack).next_number)
+            )
             if (run := get_stack_backup(self._fsm.state, stack).running) is not None:
-                work = StackRun(self._deps, stack, run)
-                report = await self._make(stack, run, work)
+                work = StackBackupRun(self._deps, stack, run)
+                report = await self._run_backup(stack, run, work)
                 log.info("stack_backup_ended", stack=stack, point=run.point, problem=report.error)
                 self._active[stack] = set()
-                await insist(self._proposer, EndStackBackup(stack, run.point, report, self._report_check(work)))
+                await retry_until_committed(
+                    self._proposer, EndStackBackup(stack, run.point, report, self._report_check(work))
+                )
                 # Prune after a failure too, because the leftovers of failed backups may be what filled the target.
                 with fail_fast():
                     if not report.is_stored and (warning := await work.prune()):
                         log.info("stack_backup_not_pruned", stack=stack, reason=warning)
                 if not report.is_stored and (check := self._report_check(work)) is not None:
-                    await insist(self._proposer, RecordBackupCheck(stack, run.number + 1, check))
+                    await retry_until_committed(self._proposer, RecordBackupCheck(stack, run.number + 1, check))
         del self._active[stack]
 
-    def _report_check(self, work: StackRun) -> CheckReport | None:
+    def _report_check(self, work: StackBackupRun) -> CheckReport | None:
         if work.findings is None or self._fsm.state.feature_level < RECORDED_CHECKS:
             return None
         return summarize(work.findings)
 
-    async def _make(self, stack: str, run: PointRun, work: StackRun) -> PointReport:
+    async def _run_backup(self, stack: str, run: PointRun, work: StackBackupRun) -> PointReport:
         """Run the backup and return its report.
 
         The backup is cancelled if the cluster drops its record, which happens when the stack or the policy is deleted.
@@ -171,7 +175,7 @@ class _Term:
             try:
                 report = await work.make()
             except Exception as error:
-                contain(f"backup of stack {stack}", error)
+                report_error(f"backup of stack {stack}", error)
                 report = PointReport(error=explain(error))
             nursery.cancel_scope.cancel()
         return report

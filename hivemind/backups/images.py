@@ -9,7 +9,7 @@ from consensus.model.image_pin import images_of
 from consensus.model.node import Node, NodeStatus
 from consensus.model.recovery_point import SavedImage
 from consensus.model.stack_contents import StackContents
-from consensus.queries.backup_images import list_outside_images, name_gap
+from consensus.queries.backup_images import list_external_images, name_gap
 from consensus.queries.stack_backups import list_workloads
 from consensus.store.state import State
 from runtime.backups.engine_images import STORE_IMAGE, StoreRequest
@@ -20,7 +20,7 @@ from runtime.peers.nodes import Nodes
 from runtime.tasks.image_pulls import ImageRequest
 from runtime.volumes.backups.store import StoreError
 
-_MAX_REASON = 500
+_MAX_REASON_CHARACTERS = 500
 
 
 class StackImages:
@@ -44,14 +44,14 @@ class StackImages:
 
     async def store(self, repository: Repository) -> None:
         """Upload the stack's images to the backup repository. Does nothing below feature level 7."""
-        names = list_outside_images(self._contents)
+        names = list_external_images(self._contents)
         if self._contents.backup_settings.images is False:
             self.gaps = dict.fromkeys(map(name_gap, names), "excluded")
         elif names and repository.writes_restic:
             try:
                 await self._store_all(repository, names)
             except StoreError as error:
-                self.gaps = dict.fromkeys(map(name_gap, names), str(error)[:_MAX_REASON])
+                self.gaps = dict.fromkeys(map(name_gap, names), str(error)[:_MAX_REASON_CHARACTERS])
 
     async def _store_all(self, repository: Repository, names: Sequence[str]) -> None:
         contents = self._contents
@@ -96,7 +96,7 @@ class StackImages:
         if able and not (saved or known or problems or self._is_never_pulled(name)):
             await ask(able[0], pulls=True)
         if not saved and (problems or not known):
-            self.gaps[name_gap(name)] = next(iter(problems), "no node has it")[:_MAX_REASON]
+            self.gaps[name_gap(name)] = next(iter(problems), "no node has it")[:_MAX_REASON_CHARACTERS]
             return ()
         return saved or known
 

@@ -20,7 +20,7 @@ from consensus.model.image_pin import images_of
 from consensus.model.namespace import qualified
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.stack_contents import StackContents
-from consensus.queries.backup_images import list_outside_images
+from consensus.queries.backup_images import list_external_images
 from consensus.queries.stack_backups import archives_wal
 from consensus.store.state import State
 from runtime.backups.repository.errors import RepositoryDamaged
@@ -69,7 +69,7 @@ def select_objects(sizes: Mapping[str, int], cursor: str, limit_bytes: int | Non
     return Selection(frozenset(names[key] for key in chosen), size_bytes, chosen[-1])
 
 
-class ReadBack:
+class RecoveryPointVerifier:
     """Reads and verifies the repository objects of one recovery point.
 
     Methods raise RepositoryDamaged if something that a recovery needs is missing or corrupt, and StoreError.
@@ -180,14 +180,16 @@ async def _wait_for_wal(archive: RepositoryArchive, volume: str) -> set[Chunk]:
     return chunks
 
 
-async def ask_registries(point: RecoveryPoint, contents: StackContents, is_in_registry: IsInRegistry) -> list[str]:
+async def check_registry_images(
+    point: RecoveryPoint, contents: StackContents, is_in_registry: IsInRegistry
+) -> list[str]:
     """Check that the images that the recovery point does not store are still in their registries.
 
     Returns a message for each image that cannot be confirmed. Raises RepositoryDamaged if a registry no longer has an
     image.
     """
     doubts, stored = [], {each.name for each in point.engine_images}
-    for image in (each for each in list_outside_images(contents) if each not in stored):
+    for image in (each for each in list_external_images(contents) if each not in stored):
         if all(spec.pull_policy == "never" for spec in contents.workloads if image in images_of(spec)):
             doubts.append(f"image {image} is not in the recovery point, and is never pulled")
             continue

@@ -16,7 +16,7 @@ from consensus.store.state import State
 
 REPLACED_KEPT_DAYS = 30
 REPLACED_KEPT_S = REPLACED_KEPT_DAYS * 86400.0
-_LEAST_DROP_BYTES = 64 << 10
+_MIN_DROP_BYTES = 64 << 10
 """The minimum shrinkage that counts as a drop, because temporary files come and go in small volumes."""
 
 
@@ -31,7 +31,7 @@ def list_protected(
         *list_last_of_replaced(delayed, now_s),
         *list_fallback_points(state, stack, newest_first, now_s, steps),
         *list_recent(newest_first, hours),
-        *list_before_drops(delayed, now_s),
+        *list_points_before_shrinkage(delayed, now_s),
         *_list_retained_without_steps(state, newest_first, now_s, steps),
     }
 
@@ -88,14 +88,14 @@ def list_recent(newest_first: Sequence[RecoveryPoint], hours: int) -> Iterator[s
         yield older.id
 
 
-def list_before_drops(newest_first: Sequence[RecoveryPoint], now_s: float) -> Iterator[str]:
+def list_points_before_shrinkage(newest_first: Sequence[RecoveryPoint], now_s: float) -> Iterator[str]:
     """Yield the id of each complete point after which a volume shrank sharply, unless that was long ago."""
     for point, older in pairwise(each for each in newest_first if each.complete):
         if point.at_s >= now_s - REPLACED_KEPT_S and any(_describe_drops(point, older)):
             yield older.id
 
 
-def warn_of_drop(newest_first: Sequence[RecoveryPoint]) -> str:
+def warn_of_shrinkage(newest_first: Sequence[RecoveryPoint]) -> str:
     """Return a warning if the newest point has much less data than the previous complete point, or else ""."""
     older = next((each for each in newest_first[1:] if each.complete), None)
     if older is None or not newest_first[0].complete or not (drops := list(_describe_drops(newest_first[0], older))):
@@ -115,5 +115,5 @@ def _describe_drops(point: RecoveryPoint, older: RecoveryPoint) -> Iterator[str]
     sizes = {(each.name, each.line, bool(each.dump)): each.data.size_bytes for each in older.volumes}
     for each in point.volumes:
         before, now = sizes.get((each.name, each.line, bool(each.dump)), 0), each.data.size_bytes
-        if before > 2 * now and (not now or before - now >= _LEAST_DROP_BYTES):
+        if before > 2 * now and (not now or before - now >= _MIN_DROP_BYTES):
             yield f"{each.title} shrank from {size_text(before)} to {size_text(now)}"

@@ -33,7 +33,7 @@ from consensus.store.tables import list_keys
 from hivemind.backups.consistency import StackCapture
 from hivemind.backups.images import StackImages
 from hivemind.backups.presets import find_dump
-from hivemind.backups.retention import list_protected, warn_of_drop
+from hivemind.backups.retention import list_protected, warn_of_shrinkage
 from runtime.backups.capture.services import CHECK_PATH
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.findings import Findings
@@ -48,7 +48,7 @@ _DUMPS_IN_A_ROW = 7
 
 A failed attempt wastes an upload of the database's files.
 """
-_LONGEST_MESSAGE = 2000
+_MAX_MESSAGE_CHARACTERS = 2000
 _MAX_GAPS = 1000
 
 
@@ -66,7 +66,7 @@ class RunDeps(Struct, frozen=True, kw_only=True):
     add_project: Callable[[Repository, RecoveryPoint, bytes], Awaitable[tuple[RecoveryPoint, str]]]
 
 
-class StackRun:
+class StackBackupRun:
     """Executes one stack backup that the cluster has recorded as running.
 
     Attributes:
@@ -89,7 +89,9 @@ class StackRun:
             report = PointReport(error=str(error), is_interrupted=True)
         except (VolumeError, StoreError) as error:
             report = PointReport(error=str(error))
-        return replace(report, error=report.error[:_LONGEST_MESSAGE], warning=report.warning[:_LONGEST_MESSAGE])
+        return replace(
+            report, error=report.error[:_MAX_MESSAGE_CHARACTERS], warning=report.warning[:_MAX_MESSAGE_CHARACTERS]
+        )
 
     async def prune(self) -> str:
         """Delete expired points and the leftovers of failed backups, and set `findings`. Return a warning, or ""."""
@@ -132,7 +134,7 @@ class StackRun:
         if (policy := fsm.state.backup_policy) is None or not stack_backups.is_covered(fsm.state, stack):
             return False
         points = (await repository.list_points(stack, repository.incarnation)).points
-        warnings.append(warn_of_drop(points) if points and points[0].id == self._run.point else "")
+        warnings.append(warn_of_shrinkage(points) if points and points[0].id == self._run.point else "")
         if not repository.is_append_only and may_prune(fsm.state, stack, clock.now_s()):
             keep = policy.settings.keep
             protect = list_protected(fsm.state, stack, points, clock.expiry_s(began_s), clock.get_steps())
@@ -173,13 +175,13 @@ class StackRun:
         with trio.move_on_after(_DEPLOY_WAIT_S):
             await fsm.watch.wait_until(lambda: not stack_backups.explain_delay(fsm.state, stack))
         state, at_s = fsm.state, max(self._run.started_at_s, clock.now_s())
-        self._refuse_changes(state, copies)
+        self._require_unchanged(state, copies)
         await capture.capture()
-        self._refuse_changes(state, copies)
+        self._require_unchanged(state, copies)
         contents = await trio.to_thread.run_sync(self._deps.collect, state, stack)
         point = self._describe(state, repository, at_s, unread)
         del state
-        volumes = _name_servers(contents, await capture.finish())
+        volumes = _set_database_apps(contents, await capture.finish())
         volumes = tuple(replace(each, architecture=find_architecture(fsm.state, each.node)) for each in volumes)
         versions, flaws = [version for image in contents.images for version in image.versions], list(capture.flaws)
         try:
@@ -241,7 +243,7 @@ class StackRun:
         limit_s = duration_s(row.settings.max_freeze)
         return StackCapture(self._deps.nodes, stack, self._run.point, homes, dumps, limit_s), too_busy
 
-    def _refuse_changes(self, before: State, copies: Mapping[str, object]) -> None:
+    def _require_unchanged(self, before: State, copies: Mapping[str, object]) -> None:
         """Raise VolumeBusy if the stack has changed since the state `before`.
 
         The specs and secrets in `before` are stored with the backup, so they must match the captured data.
@@ -250,7 +252,7 @@ class StackRun:
         if delay := stack_backups.explain_delay(state, stack):
             raise VolumeBusy(f"it was interrupted, and is {delay}")
         is_deployed = find_newest_deploy(state, stack) != find_newest_deploy(before, stack)
-        is_deployed |= not _list_hooked(state, stack) <= _list_hooked(before, stack)
+        is_deployed |= not _list_deployments_with_hooks(state, stack) <= _list_deployments_with_hooks(before, stack)
         is_removed = self._had_workloads and not stack_backups.list_workloads(state, stack)
         if is_deployed or is_removed or _map_copies(state, stack) != copies:
             raise VolumeBusy("the stack changed during the backup")
@@ -302,7 +304,7 @@ def _map_copies(state: State, stack: str) -> dict[str, object]:
     return {each.name: find_live_copy(state, each.name, each.node_id) for each in volumes}
 
 
-def _list_hooked(state: State, stack: str) -> set[str]:
+def _list_deployments_with_hooks(state: State, stack: str) -> set[str]:
     """Return the IDs of the stack's deployments that have run hooks.
 
     Such a deployment may start and finish entirely during a backup.
@@ -311,7 +313,7 @@ def _list_hooked(state: State, stack: str) -> set[str]:
     return {each.id for each in rows if each.hook_runs}
 
 
-def _name_servers(contents: StackContents, entries: Iterable[VolumeEntry]) -> tuple[VolumeEntry, ...]:
+def _set_database_apps(contents: StackContents, entries: Iterable[VolumeEntry]) -> tuple[VolumeEntry, ...]:
     """Record, in the entry of each managed database's volume, the app whose image will replay its WAL."""
     apps = {short(data.volume): app for app, data in contents.databases.items()}
     return tuple(replace(each, app=each.app or apps.get(each.name, "")) for each in entries)

@@ -18,14 +18,14 @@ from consensus.queries.previews import has_objects
 from consensus.queries.restores import find_open_restore, list_open_restores
 from consensus.queries.stack_backups import get_stack_backup
 from consensus.queries.verify_budget import compute_limit_bytes
-from consensus.replica.attempts import insist, try_command
+from consensus.replica.attempts import retry_until_committed, try_command
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
 from hivemind.backups.read_back import CheckState, IsInRegistry
-from hivemind.backups.verify_run import VerifyRun
+from hivemind.backups.verify_run import RestoreTestRun
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
-from runtime.supervision.containment import contain, contained, explain
+from runtime.supervision.containment import catch_and_report, explain, report_error
 
 _SWEEP_S = 60.0
 _POLL_S = 1.0
@@ -34,7 +34,7 @@ _STOP_WAIT_S = 120.0
 _INTERRUPTED = RestoreTestResult("skipped", "the leader restarted or changed during the test")
 
 
-class VerifyDriver:
+class RestoreTestDriver:
     """Schedules restore tests while this node is the leader.
 
     `proposer` must submit only to the local Raft node. `is_in_registry` is None if the engine does not use images.
@@ -60,7 +60,7 @@ class VerifyDriver:
 
     async def _lead(self) -> None:
         for row in [row for row in self._fsm.state.stack_backups.values() if row.tests.namespace]:
-            await insist(self._proposer, EndRestoreTest(row.stack, row.tests.namespace, _INTERRUPTED))
+            await retry_until_committed(self._proposer, EndRestoreTest(row.stack, row.tests.namespace, _INTERRUPTED))
         while True:
             inputs = self._fsm.state.select("stack_backups", "backup_policies", "clones")
             for name in [name for name, clone in self._fsm.state.clones.items() if has_ended(self._fsm.state, clone)]:
@@ -79,7 +79,7 @@ class VerifyDriver:
         if requested is not None or list_open_restores(state) or state.get_members(lookups.RUNNING_BACKUPS, True):
             return requested
         for row in rows:
-            with contained(f"restore test of stack {row.stack}"):
+            with catch_and_report(f"restore test of stack {row.stack}"):
                 if compute_test_due_s(state, row, now_s) <= now_s:
                     return row.stack
             await trio.lowlevel.checkpoint()
@@ -88,11 +88,11 @@ class VerifyDriver:
     async def _test(self, stack: str) -> None:
         row, now_s = get_stack_backup(self._fsm.state, stack), self._services.deps.now_s()
         wanted, is_requested = row.tests.wanted_point, row.tests.is_requested
-        await insist(self._proposer, BeginRestoreTest(stack))
+        await retry_until_committed(self._proposer, BeginRestoreTest(stack))
         if not (name := get_stack_backup(self._fsm.state, stack).tests.namespace):
             return
         try:
-            run = VerifyRun(
+            run = RestoreTestRun(
                 self._services,
                 self._proposer,
                 self._is_in_registry,
@@ -101,9 +101,9 @@ class VerifyDriver:
             )
             result = await run.run(wanted, None if is_requested else compute_limit_bytes(self._fsm.state, row, now_s))
         except Exception as error:
-            contain(f"restore test of stack {stack}", error)
+            report_error(f"restore test of stack {stack}", error)
             result = RestoreTestResult("skipped", explain(error))
-        await insist(self._proposer, EndRestoreTest(stack, name, result))
+        await retry_until_committed(self._proposer, EndRestoreTest(stack, name, result))
         with trio.move_on_after(_STOP_WAIT_S):
             while name in self._fsm.state.clones:
                 await self._delete(name)

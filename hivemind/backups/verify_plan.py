@@ -34,7 +34,7 @@ class NoRoom(Exception):
     """No node has enough disk space to restore even the data."""
 
 
-class Needs(Struct, frozen=True):
+class ResourceNeeds(Struct, frozen=True):
     """The resources that a restore test needs.
 
     `memory_bytes` is the memory that a replica uses in production, where known, keyed by app name without the
@@ -46,7 +46,7 @@ class Needs(Struct, frozen=True):
 
 
 def plan_test(
-    state: State, clone: Clone, saved: StackContents, needs: Needs, vitals: Mapping[str, NodeVitals]
+    state: State, clone: Clone, saved: StackContents, needs: ResourceNeeds, vitals: Mapping[str, NodeVitals]
 ) -> tuple[StackContents, str]:
     """Return the stack contents to restore, and the reason if the apps cannot be started.
 
@@ -68,12 +68,12 @@ def plan_test(
     volumes = {
         name: replace(each, node_id=roomiest) if each.is_bound else each for name, each in contents.volumes.items()
     }
-    contents, apps = replace(contents, volumes=volumes), list(map(_shrink, contents.apps.values()))
+    contents, apps = replace(contents, volumes=volumes), list(map(_scale_down, contents.apps.values()))
     memory_bytes = 2 * MEMORY_RESERVE_BYTES + sum(_estimate_bytes(spec, needs) for spec in apps)
     # Not even the label `hivemind.unguarded` lets a test run without isolation.
     isolating = sorted(filter(state.filters_packets, nodes))
     fitting = [node_id for node_id in isolating if nodes[node_id].memory_available_bytes >= memory_bytes]
-    apps = [_restrict(spec, fitting) for spec in apps]
+    apps = [_restrict_to_nodes(spec, fitting) for spec in apps]
     if not apps:
         obstacle = ""
     elif not isolating:
@@ -81,19 +81,19 @@ def plan_test(
     elif not fitting:
         obstacle = f"no node has {size_text(memory_bytes)} of memory available"
     else:
-        obstacle = _explain_dependence(saved) or _explain_misfit(state, clone, apps)
+        obstacle = _explain_dependence(saved) or _explain_unschedulable(state, clone, apps)
     if obstacle:
         return replace(contents, apps={}, jobs={}, services={}), obstacle
     return replace(contents, apps={spec.name: spec for spec in apps}), ""
 
 
-def _shrink(spec: AppSpec) -> AppSpec:
+def _scale_down(spec: AppSpec) -> AppSpec:
     """Scale an app down to one replica, unless its replicas have their own data or form a cluster."""
     needs_all = spec.has_own_volumes or spec.stable_names
     return replace(spec, autoscale=None, replicas=spec.replicas if needs_all else min(spec.replicas, 1))
 
 
-def _estimate_bytes(spec: AppSpec, needs: Needs) -> int:
+def _estimate_bytes(spec: AppSpec, needs: ResourceNeeds) -> int:
     declared = spec.all_resources
     used = needs.memory_bytes.get(
         spec.name, declared.memory_limit_bytes or declared.memory_bytes or MEMORY_RESERVE_BYTES
@@ -101,7 +101,7 @@ def _estimate_bytes(spec: AppSpec, needs: Needs) -> int:
     return int(used * _HEADROOM) * spec.replicas
 
 
-def _restrict(spec: AppSpec, node_ids: list[str]) -> AppSpec:
+def _restrict_to_nodes(spec: AppSpec, node_ids: list[str]) -> AppSpec:
     terms = (spec.node_affinity, f"node.id in ({', '.join(node_ids)})")
     return replace(spec, node_affinity=", ".join(filter(None, terms)))
 
@@ -116,7 +116,7 @@ def _explain_dependence(saved: StackContents) -> str:
     return ""
 
 
-def _explain_misfit(state: State, clone: Clone, apps: list[AppSpec]) -> str:
+def _explain_unschedulable(state: State, clone: Clone, apps: list[AppSpec]) -> str:
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1))
     draft.put(clone)
     for spec in apps:

@@ -13,7 +13,7 @@ from api.dispatch.call import Services
 from api.http.errors import ApiError, NotFound, Timeout, Unavailable
 from api.restores.calls import make_system_call
 from api.restores.selection import has_same_owner
-from api.restores.submission import FoundPoint, begin_restore, make_restore, read_point
+from api.restores.submission import LoadedRecoveryPoint, begin_restore, make_restore, read_point
 from consensus.commands import CreateClone, RequestStackBackups
 from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.clone import Clone, RestoreTestResult
@@ -21,7 +21,7 @@ from consensus.model.namespace import short
 from consensus.model.quantity import size_text
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.model.task import Task, TaskState
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.restores import find_newest_restore, find_volume_key
 from consensus.queries.stack_backups import get_stack_backup
 from consensus.queries.stack_deploys import find_row
@@ -29,8 +29,14 @@ from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.tables import list_keys
 from hivemind.backups.presets import find_dump, is_database
-from hivemind.backups.read_back import CheckState, IsInRegistry, ReadBack, ask_registries, select_objects
-from hivemind.backups.verify_plan import MEMORY_RESERVE_BYTES, Needs, NoRoom, plan_test
+from hivemind.backups.read_back import (
+    CheckState,
+    IsInRegistry,
+    RecoveryPointVerifier,
+    check_registry_images,
+    select_objects,
+)
+from hivemind.backups.verify_plan import MEMORY_RESERVE_BYTES, NoRoom, ResourceNeeds, plan_test
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.repository import Repository
@@ -42,16 +48,16 @@ from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import VolumeError
 
 _WATCH_S = 2.0
-_FIRST_UPLOAD_S = 60.0
-_LONGEST_S = 86_400.0
-_LONGEST_START_S = 1800.0
+_FIRST_UPLOAD_TIMEOUT_S = 60.0
+_TEST_TIMEOUT_S = 86_400.0
+_START_TIMEOUT_S = 1800.0
 """The timeout for the clone's services to start.
 
 A migration has no deadline of its own, and may wait forever for internet access.
 """
 
 
-class VerifyRun:
+class RestoreTestRun:
     """One restore test, which restores into `clone`. The caller must delete the clone afterwards."""
 
     def __init__(
@@ -78,7 +84,7 @@ class VerifyRun:
         try:
             found = await read_point(make_system_call(self._services, self._clone.source), self._clone.source, wanted)
         except ApiError as error:
-            return _judge_error(error, wanted)
+            return _result_from_error(error, wanted)
         # Regardless of who requested it, a test runs on the nodes of the namespace's current owner, who also sees its
         # messages.
         if not has_same_owner(self._fsm.state, found.point):
@@ -87,18 +93,18 @@ class VerifyRun:
         try:
             result = await self._test(found, limit_bytes)
         except ApiError as error:
-            result = _judge_error(error, wanted)
+            result = _result_from_error(error, wanted)
         except StoreError as error:
             result = RestoreTestResult("skipped" if isinstance(error, StoreUnavailable) else "failed", str(error))
         if self._fsm.state.feature_level < GUARDED_BACKUPS:
             result = replace(result, total_bytes=0)
         return replace(result, point=found.point.id)
 
-    async def _test(self, found: FoundPoint, limit_bytes: int | None) -> RestoreTestResult:
+    async def _test(self, found: LoadedRecoveryPoint, limit_bytes: int | None) -> RestoreTestResult:
         # Open a fresh repository, so that no manifests are cached. `read_rest` bypasses the cache for the index files.
         deps = self._deps
         repository = Repositories(lambda: self._fsm.state, deps.unseal, deps.urls, deps.backup_cache).open()
-        reader, stack = ReadBack(repository, found.point), self._clone.source
+        reader, stack = RecoveryPointVerifier(repository, found.point), self._clone.source
         await reader.survey(self._fsm.state)
         total_bytes, cursor = sum(reader.sizes.values()), get_stack_backup(self._fsm.state, stack).tests.cursor
         chosen = await trio.to_thread.run_sync(select_objects, reader.sizes, cursor, limit_bytes)
@@ -111,7 +117,7 @@ class VerifyRun:
             result = RestoreTestResult("data_verified", message, cursor=chosen.cursor)
         else:
             try:
-                result = await self._judge_while_safe(await self._begin(found))
+                result = await self._evaluate_while_safe(await self._begin(found))
                 await reader.read_unrestored()
             except NoRoom as error:
                 await reader.read_data(chosen.names)
@@ -120,7 +126,7 @@ class VerifyRun:
             await reader.read_rest(chosen.names)
             await self._check_state(repository)
             if self._is_in_registry and (
-                doubts := await ask_registries(found.point, found.contents, self._is_in_registry)
+                doubts := await check_registry_images(found.point, found.contents, self._is_in_registry)
             ):
                 result = replace(
                     result, status="data_verified", message="; ".join(filter(None, (result.message, *doubts)))
@@ -128,7 +134,7 @@ class VerifyRun:
         return replace(result, total_bytes=total_bytes)
 
     async def _check_state(self, repository: Repository) -> None:
-        with trio.move_on_after(_FIRST_UPLOAD_S):
+        with trio.move_on_after(_FIRST_UPLOAD_TIMEOUT_S):
             await self._fsm.watch.wait_until(self._has_tried_upload)
         try:
             await self._read_state(repository)
@@ -140,12 +146,12 @@ class VerifyRun:
         policy = self._fsm.state.backup_policy
         return policy is None or policy.uploads.stored_at_s is not None or bool(policy.uploads.error)
 
-    async def _begin(self, found: FoundPoint) -> str:
+    async def _begin(self, found: LoadedRecoveryPoint) -> str:
         """Start the restore. Return why only the data is restored, or "" if the stack's services are started too."""
-        needs = Needs(sum(each.size_bytes for each in found.volumes), await self._measure_production())
+        needs = ResourceNeeds(sum(each.size_bytes for each in found.volumes), await self._measure_production())
         call = make_system_call(self._services, self._clone.namespace)
         contents, obstacle = await trio.to_thread.run_sync(
-            plan_test, call.state, self._clone, found.contents, needs, self._read_vitals()
+            plan_test, call.state, self._clone, found.contents, needs, self._read_node_metrics()
         )
         row = make_restore(call, kind="test", source=found.source, contents=contents, volumes=found.volumes)
         await begin_restore(call, row, [CreateClone(self._clone)])
@@ -156,7 +162,7 @@ class VerifyRun:
         tasks = (task for app in list_keys(state, "apps", namespace) for task in state.list_app_tasks(app))
         return [task for task in tasks if task.status.state is TaskState.RUNNING]
 
-    def _read_vitals(self) -> dict[str, NodeVitals]:
+    def _read_node_metrics(self) -> dict[str, NodeVitals]:
         members = self._deps.cluster.members().items()
         return {node_id: member.vitals for node_id, member in members if member.vitals}
 
@@ -169,28 +175,28 @@ class VerifyRun:
                 continue  # Its declared resources are used instead.
         return used
 
-    async def _judge_while_safe(self, obstacle: str) -> RestoreTestResult:
+    async def _evaluate_while_safe(self, obstacle: str) -> RestoreTestResult:
         result = RestoreTestResult("skipped", "the test did not finish within a day")
 
         async def watch() -> None:
             nonlocal result
-            while not (danger := self._explain_danger()):  # noqa: ASYNC110 (vitals come by gossip)
+            while not (danger := self._find_abort_reason()):  # noqa: ASYNC110 (vitals come by gossip)
                 await trio.sleep(_WATCH_S)
             result = RestoreTestResult("skipped", f"the test was stopped, because {danger}")
             nursery.cancel_scope.cancel()
 
-        with trio.move_on_after(_LONGEST_S):
+        with trio.move_on_after(_TEST_TIMEOUT_S):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(watch)
-                result = await self._judge(await self._wait(), obstacle)
+                result = await self._evaluate_restore(await self._wait(), obstacle)
                 nursery.cancel_scope.cancel()
         return result
 
-    def _explain_danger(self) -> str:
-        state, vitals = self._fsm.state, self._read_vitals()
+    def _find_abort_reason(self) -> str:
+        state, vitals = self._fsm.state, self._read_node_metrics()
         row = find_newest_restore(state, self._clone.namespace)
         for each in () if row is None else row.volumes:
-            if each.node_id and is_away(state, each.node_id):
+            if each.node_id and is_lost_or_removed(state, each.node_id):
                 return f"node {each.node_id} is down"
         for task in self._list_running(self._clone.namespace):
             if (load := vitals.get(task.node_id or "")) and load.memory_available_bytes < MEMORY_RESERVE_BYTES:
@@ -203,14 +209,14 @@ class VerifyRun:
         Returns None if the restore was deleted.
         """
         while (row := find_newest_restore(self._fsm.state, self._clone.namespace)) and not row.status.is_final:
-            with trio.move_on_after(_LONGEST_START_S) as patience:
+            with trio.move_on_after(_START_TIMEOUT_S) as patience:
                 while self._fsm.state.restores.get(row.id) == row:
                     await self._fsm.wait_for_change(restores=self._fsm.state.restores)
             if patience.cancelled_caught and row.status is RestoreStatus.STARTING:
                 return replace(row, message="the services did not become healthy in time")
         return row
 
-    async def _judge(self, row: Restore | None, obstacle: str) -> RestoreTestResult:
+    async def _evaluate_restore(self, row: Restore | None, obstacle: str) -> RestoreTestResult:
         if row is None or row.status is RestoreStatus.CANCELLED:
             return RestoreTestResult("skipped", "the test was cancelled")
         if (row.status is RestoreStatus.FAILED and not row.failures) or self._has_failed_database(row):
@@ -243,6 +249,6 @@ class VerifyRun:
         return any(app is not None and is_database(app.spec) for app in apps)
 
 
-def _judge_error(error: ApiError, wanted: str | None) -> RestoreTestResult:
+def _result_from_error(error: ApiError, wanted: str | None) -> RestoreTestResult:
     says_nothing = isinstance(error, Unavailable | Timeout) or (isinstance(error, NotFound) and wanted)
     return RestoreTestResult("skipped" if says_nothing else "failed", error.message)

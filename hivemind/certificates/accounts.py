@@ -34,7 +34,7 @@ _REPLACEMENT_INTERVAL_S = 3600.0
 """The minimum interval between replacing lost accounts, because servers rate-limit new accounts."""
 
 
-class Sources(Struct, frozen=True, kw_only=True):
+class CredentialSources(Struct, frozen=True, kw_only=True):
     """Accessors for the secrets, config files and CA that issuing a certificate may need.
 
     Attributes:
@@ -68,7 +68,7 @@ class Accounts:
         self,
         fsm: StateMachine,
         keys: DataKeys,
-        sources: Sources,
+        sources: CredentialSources,
         record: Callable[[RecordAcmeAccount], Awaitable[None]],
     ) -> None:
         self._fsm = fsm
@@ -86,13 +86,15 @@ class Accounts:
         directory = settings.directory
         authorities = self._sources.text(settings, "acme_ca")
         try:
-            context = await trio.to_thread.run_sync(_context, authorities)
+            context = await trio.to_thread.run_sync(_make_tls_context, authorities)
         except (pem.Unusable, ssl.SSLError) as error:
             raise AcmeError(f"domains.acme_ca: {error}") from None
         async with httpx2.AsyncClient(verify=context, timeout=_REQUEST_TIMEOUT_S) as http:
             async with self._registering:
                 account = self._fsm.state.acme_accounts.get(directory)
-                key = None if account is None else self.opened(account.key, account.data_key, _of_account(directory))
+                key = (
+                    None if account is None else self.opened(account.key, account.data_key, _account_binding(directory))
+                )
                 if account is None or key is None:
                     client = AcmeClient(http, directory, self._choose_new_key(directory))
                     await self._register(client, settings)
@@ -147,7 +149,7 @@ class Accounts:
         log.info("acme_account_registered", server=client.host)
 
     async def _store(self, client: AcmeClient, settings: DomainSettings) -> None:
-        value = self._keys.seal(dump_key(client.key).encode(), _of_account(client.directory))
+        value = self._keys.seal(dump_key(client.key).encode(), _account_binding(client.directory))
         row = AcmeAccount(
             directory=client.directory,
             url=client.account,
@@ -172,7 +174,7 @@ class Accounts:
 
 
 @lru_cache(maxsize=1)
-def _context(authorities: str) -> ssl.SSLContext:
+def _make_tls_context(authorities: str) -> ssl.SSLContext:
     """Return a TLS context that trusts this machine's CAs and those in the PEM text `authorities`.
 
     The result is cached, because creating a context takes 20 ms of CPU.
@@ -181,10 +183,10 @@ def _context(authorities: str) -> ssl.SSLContext:
         pem.Unusable, ssl.SSLError: `authorities` does not contain valid certificates.
     """
     context = make_client_context()
-    for one in pem.certificates_in(authorities) if authorities else ():
+    for one in pem.parse_certificates(authorities) if authorities else ():
         context.load_verify_locations(cadata=one.public_bytes(serialization.Encoding.DER))
     return context
 
 
-def _of_account(directory: str) -> bytes:
+def _account_binding(directory: str) -> bytes:
     return b"acme-account:" + directory.encode()

@@ -29,12 +29,12 @@ from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_a
 _ERROR = "urn:ietf:params:acme:error:"
 _NONCE_ATTEMPTS = 20
 """How often to retry after a bad nonce. Servers may reject valid nonces, and some reject many when busy."""
-_AWAY_PAUSES_S = (0.5, 2.0)
+_RETRY_DELAYS_S = (0.5, 2.0)
 """The delays between retries of a request that got no response or a server error."""
-_LONGEST_AWAY_S = 10.0
+_MAX_INLINE_RETRY_AFTER_S = 10.0
 """The longest Retry-After to wait for within a request. A longer one fails the request."""
-_LONGEST_POLL_S = 5.0
-_LONGEST_PAUSE_S = 14 * 86_400.0
+_MAX_POLL_S = 5.0
+_MAX_RETRY_AFTER_S = 14 * 86_400.0
 """The cap on Retry-After values. The rate limits of Let's Encrypt span a week."""
 _NUMBER_BYTES = 32
 """The size of a P-256 integer, as used in signatures and public keys."""
@@ -56,7 +56,7 @@ class AcmeError(Exception):
     def __init__(self, message: str, kind: str = "", retry_after_s: float = 0.0, *, is_final: bool = False) -> None:
         super().__init__(message)
         self.kind = kind
-        self.retry_after_s = min(retry_after_s, _LONGEST_PAUSE_S)
+        self.retry_after_s = min(retry_after_s, _MAX_RETRY_AFTER_S)
         self.is_final = is_final
 
 
@@ -207,7 +207,7 @@ class AcmeClient:
         directory = await self._find()
         body: dict[str, Any] = {"termsOfServiceAgreed": True, "contact": _contact(email)}
         if external is not None:
-            body["externalAccountBinding"] = self._bound_to(external, directory.new_account)
+            body["externalAccountBinding"] = self._sign_external_binding(external, directory.new_account)
         answer = await self._post(directory.new_account, body, identify=True)
         self.account = self._location(answer)
         return self.account
@@ -250,23 +250,23 @@ class AcmeClient:
                 if error.kind not in ("malformed", "alreadyReplaced", "unauthorized"):
                     raise
             else:
-                return self._location(answer), self._decoded(answer, Order)
+                return self._location(answer), self._decode(answer, Order)
         answer = await self._post(directory.new_order, body)
-        return self._location(answer), self._decoded(answer, Order)
+        return self._location(answer), self._decode(answer, Order)
 
     async def renewal_window(self, certificate: str) -> Window | None:
         """Return the suggested renewal window for a certificate ID from `renewal_name`, or None if there is none."""
         directory = await self._find()
         if not directory.renewal_info:
             return None
-        answer = await self._sent("GET", f"{directory.renewal_info.rstrip('/')}/{certificate}")
+        answer = await self._send_with_retries("GET", f"{directory.renewal_info.rstrip('/')}/{certificate}")
         if answer.is_error:
             return None
-        window = self._decoded(answer, RenewalInfo).suggested_window
+        window = self._decode(answer, RenewalInfo).suggested_window
         return window if window.start.timestamp() < window.end.timestamp() else None
 
     async def get(self, url: str, kind: type[T]) -> T:
-        return self._decoded(await self._post(url, None), kind)
+        return self._decode(await self._post(url, None), kind)
 
     async def begin(self, challenge: Challenge) -> None:
         """Tell the server that `challenge` is ready to be validated."""
@@ -275,7 +275,7 @@ class AcmeClient:
     async def finalize(self, order: Order, request: bytes) -> None:
         """Finalize `order`. `request` is the certificate signing request, in DER."""
         try:
-            await self._post(order.finalize, {"csr": _text(request)})
+            await self._post(order.finalize, {"csr": _base64url(request)})
         except AcmeError as error:
             # `orderNotReady` means that the request was retried after its first response was lost. The order's status
             # has the result.
@@ -297,21 +297,21 @@ class AcmeClient:
         with trio.move_on_after(timeout_s):
             while True:
                 answer = await self._post(url, None)
-                found = self._decoded(answer, kind)
+                found = self._decode(answer, kind)
                 if found.status not in unsettled:
                     return found
                 if isinstance(found, Authorization) and found.is_stalled:
                     break
-                pause_s = min(_LONGEST_POLL_S, 2 * pause_s)
-                await trio.sleep(min(_LONGEST_POLL_S, max(pause_s, parse_retry_after_s(answer))))
+                pause_s = min(_MAX_POLL_S, 2 * pause_s)
+                await trio.sleep(min(_MAX_POLL_S, max(pause_s, parse_retry_after_s(answer))))
         if found is not None and found.error is not None:
             raise AcmeAway(f"{self.host}: {found.error}")
         raise AcmeAway(f"{self.host}: validation timed out after {timeout_s:g} s")
 
-    def answer_to(self, token: str) -> str:
+    def key_authorization(self, token: str) -> str:
         """Return the key authorization for a challenge `token`, which proves control of the account key."""
         thumbprint = hashlib.sha256(msgspec.json.encode(dict(sorted(self.jwk.items())))).digest()
-        return f"{token}.{_text(thumbprint)}"
+        return f"{token}.{_base64url(thumbprint)}"
 
     @property
     def host(self) -> str:
@@ -322,10 +322,10 @@ class AcmeClient:
 
     async def _find(self) -> Directory:
         if self._places is None:
-            answer = await self._sent("GET", self.directory, follow_redirects=True)
+            answer = await self._send_with_retries("GET", self.directory, follow_redirects=True)
             if answer.is_error:
                 raise AcmeUnreachable(f"{self.host}: {_reason(answer)}", retry_after_s=parse_retry_after_s(answer))
-            self._places = self._decoded(answer, Directory)
+            self._places = self._decode(answer, Directory)
         return self._places
 
     async def _post(self, url: str, body: Mapping[str, Any] | None, *, identify: bool = False) -> httpx2.Response:
@@ -338,8 +338,10 @@ class AcmeClient:
         for _ in range(_NONCE_ATTEMPTS):
             header: dict[str, Any] = {"alg": "ES256", "nonce": await self._nonce(), "url": url}
             header |= {"jwk": self.jwk} if identify else {"kid": self.account}
-            content = _signed(header, payload, self._signature)
-            answer = await self._sent("POST", url, content=content, headers={"Content-Type": "application/jose+json"})
+            content = _make_jws(header, payload, self._signature)
+            answer = await self._send_with_retries(
+                "POST", url, content=content, headers={"Content-Type": "application/jose+json"}
+            )
             self._keep_nonce(answer)
             if answer.is_success:
                 return answer
@@ -350,7 +352,7 @@ class AcmeClient:
 
     async def _nonce(self) -> str:
         if not self._nonces:
-            answer = await self._sent("HEAD", (await self._find()).new_nonce)
+            answer = await self._send_with_retries("HEAD", (await self._find()).new_nonce)
             self._keep_nonce(answer)
             if not self._nonces:
                 raise AcmeAway(f"{self.host}: the CA sent no nonce", retry_after_s=parse_retry_after_s(answer))
@@ -360,11 +362,11 @@ class AcmeClient:
         if nonce := answer.headers.get("replay-nonce"):
             self._nonces.append(nonce)
 
-    async def _sent(self, method: str, url: str, **options: Any) -> httpx2.Response:
+    async def _send_with_retries(self, method: str, url: str, **options: Any) -> httpx2.Response:
         """Send an HTTP request, retrying on connection and server errors. Raises AcmeUnreachable if all attempts
         fail.
         """
-        for pause_s in (*_AWAY_PAUSES_S, None):
+        for pause_s in (*_RETRY_DELAYS_S, None):
             try:
                 answer = await self._http.request(method, url, **options)
                 reason = _reason(answer)
@@ -373,7 +375,7 @@ class AcmeClient:
             if answer is not None and answer.status_code < 500:
                 return answer
             asked_s = 0.0 if answer is None else parse_retry_after_s(answer)
-            if pause_s is None or asked_s > _LONGEST_AWAY_S:
+            if pause_s is None or asked_s > _MAX_INLINE_RETRY_AFTER_S:
                 break
             await trio.sleep(max(pause_s, asked_s))
         raise AcmeUnreachable(f"{self.host}: {reason}", retry_after_s=asked_s)
@@ -389,7 +391,7 @@ class AcmeClient:
             raise AcmeError(f"{self.host}: not an ACME server: its response has no Location")
         return str(answer.headers["location"])
 
-    def _decoded(self, answer: httpx2.Response, kind: type[T]) -> T:
+    def _decode(self, answer: httpx2.Response, kind: type[T]) -> T:
         try:
             return msgspec.json.decode(answer.content, type=kind)
         except msgspec.MsgspecError as error:
@@ -402,17 +404,17 @@ class AcmeClient:
         """The account's public key, as a JSON Web Key."""
         numbers = self.key.public_key().public_numbers()
         x, y = (number.to_bytes(_NUMBER_BYTES, "big") for number in (numbers.x, numbers.y))
-        return {"kty": "EC", "crv": "P-256", "x": _text(x), "y": _text(y)}
+        return {"kty": "EC", "crv": "P-256", "x": _base64url(x), "y": _base64url(y)}
 
     def _signature(self, data: bytes) -> bytes:
         numbers = decode_dss_signature(self.key.sign(data, ec.ECDSA(hashes.SHA256())))
         return b"".join(number.to_bytes(_NUMBER_BYTES, "big") for number in numbers)
 
-    def _bound_to(self, external: ExternalAccount, url: str) -> Any:
+    def _sign_external_binding(self, external: ExternalAccount, url: str) -> Any:
         header = {"alg": "HS256", "kid": external.id, "url": url}
         payload = msgspec.json.encode(self.jwk)
         return msgspec.json.decode(
-            _signed(header, payload, lambda data: hmac.digest(external.key, data, hashlib.sha256))
+            _make_jws(header, payload, lambda data: hmac.digest(external.key, data, hashlib.sha256))
         )
 
 
@@ -424,13 +426,13 @@ def renewal_name(certificate: x509.Certificate) -> str:
         return ""
     number = certificate.serial_number
     serial = number.to_bytes(number.bit_length() // 8 + 1, "big")
-    return f"{_text(issuer)}.{_text(serial)}" if issuer else ""
+    return f"{_base64url(issuer)}.{_base64url(serial)}" if issuer else ""
 
 
-def _signed(header: Mapping[str, Any], payload: bytes, sign: Any) -> bytes:
-    protected, text = _text(msgspec.json.encode(header)), _text(payload)
+def _make_jws(header: Mapping[str, Any], payload: bytes, sign: Any) -> bytes:
+    protected, text = _base64url(msgspec.json.encode(header)), _base64url(payload)
     signature = sign(f"{protected}.{text}".encode())
-    return msgspec.json.encode({"protected": protected, "payload": text, "signature": _text(signature)})
+    return msgspec.json.encode({"protected": protected, "payload": text, "signature": _base64url(signature)})
 
 
 def _problem(answer: httpx2.Response) -> Problem:
@@ -449,5 +451,5 @@ def _contact(email: str) -> list[str]:
     return [f"mailto:{email}"] if email else []
 
 
-def _text(data: bytes) -> str:
+def _base64url(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")

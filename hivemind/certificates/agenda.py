@@ -13,7 +13,7 @@ from consensus.model.certificate import Certificate, Source
 from consensus.model.domain_settings import OWN_CA, DomainSettings
 from consensus.model.namespace import short
 from consensus.model.setting import section_of
-from consensus.queries.certificates import CertificateChoice, map_wanted_domains
+from consensus.queries.certificates import CertificateIndex, map_desired_domains
 from consensus.store import lookups
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
@@ -27,14 +27,14 @@ _SECTION = "domains."
 _ADDRESS_PROFILE = "shortlived"
 """The only profile in which Let's Encrypt issues certificates for IP addresses."""
 _NEVER = float("inf")
-_AHEAD_S = 60.0
+_FUTURE_TOLERANCE_S = 60.0
 """The tolerance for future timestamps. A time further ahead than this came from a wrong clock."""
 
 
 _Command = RequestCertificate | DeleteCertificate | RaiseAlert | ResolveAlert
 
 
-class Agenda(Struct, frozen=True, kw_only=True):
+class CertificatePlan(Struct, frozen=True, kw_only=True):
     """The leader's pending work on certificates.
 
     Attributes:
@@ -54,13 +54,13 @@ def list_inputs(state: State) -> tuple[object, ...]:
     return state.certificates, state.list_terms(lookups.APPS_BY_TLS), state.settings, state.acme_accounts, state.cluster
 
 
-def agenda(state: State, now_s: float) -> Agenda:
+def plan_certificates(state: State, now_s: float) -> CertificatePlan:
     """Plan the certificate work for all domains, skipping any domain that causes an unexpected error.
 
     `now_s` is Unix time.
     """
 
-    def plan_for(domains: Sequence[str]) -> Agenda:
+    def plan_for(domains: Sequence[str]) -> CertificatePlan:
         if len(domains) == len(state.apps_by_domain):
             return _plan(state, now_s)
         return _plan(replace(state, apps_by_domain=Map({each: state.apps_by_domain[each] for each in domains})), now_s)
@@ -68,16 +68,16 @@ def agenda(state: State, now_s: float) -> Agenda:
     return leave_out_failing("domain", state.apps_by_domain, plan_for)
 
 
-def _plan(state: State, now_s: float) -> Agenda:
-    settings, changed_s = section_of(state.settings, DomainSettings), _changed_s(state)
-    choice = CertificateChoice(state.certificates)
-    domains = map_wanted_domains(state, choice)
+def _plan(state: State, now_s: float) -> CertificatePlan:
+    settings, changed_s = section_of(state.settings, DomainSettings), _settings_changed_at_s(state)
+    choice = CertificateIndex(state.certificates)
+    domains = map_desired_domains(state, choice)
     commands: list[_Command] = [*alerts.plan(state, choice, now_s)]
     times: dict[str, float] = {}
     for domain, namespace in sorted(domains.items()):
         key = choice.find_obtained(domain)
         if key is None:
-            commands.append(RequestCertificate(domain, namespace, source_of(domain, settings)))
+            commands.append(RequestCertificate(domain, namespace, choose_issuer(domain, settings)))
         else:
             times[key] = _due_s(state, state.certificates[key], settings, changed_s, now_s)
     for key, row in sorted(state.certificates.items()):
@@ -90,10 +90,12 @@ def _plan(state: State, now_s: float) -> Agenda:
             times[key] = max(end_s, now_s + 1.0)
     due = [key for key, at_s in times.items() if at_s <= now_s]
     next_s = min((at_s for at_s in times.values() if at_s > now_s), default=_NEVER)
-    return Agenda(commands=commands, due=due, next_s=min(next_s, alerts.next_s(state.certificates.values(), now_s)))
+    return CertificatePlan(
+        commands=commands, due=due, next_s=min(next_s, alerts.next_s(state.certificates.values(), now_s))
+    )
 
 
-def source_of(domain: str, settings: DomainSettings) -> Source:
+def choose_issuer(domain: str, settings: DomainSettings) -> Source:
     """Return who should issue the certificate of `domain`: an ACME server, or the cluster's own CA.
 
     A custom ACME server may issue certificates for any name, including private ones.
@@ -106,28 +108,28 @@ def source_of(domain: str, settings: DomainSettings) -> Source:
 
 
 def _due_s(state: State, row: Certificate, settings: DomainSettings, changed_s: float, now_s: float) -> float:
-    if state.is_rehearsal and source_of(short(row.name), settings) != "cluster":
+    if state.is_rehearsal and choose_issuer(short(row.name), settings) != "cluster":
         return _NEVER
     failure = row.failure
-    if failure is not None and changed_s <= failure.at_s <= now_s + _AHEAD_S:
+    if failure is not None and changed_s <= failure.at_s <= now_s + _FUTURE_TOLERANCE_S:
         return failure.retry_at_s
     if row.issued is None or row.order is not None or row.renewal_asked:
         return 0.0
-    if source_of(short(row.name), settings) == "cluster":
+    if choose_issuer(short(row.name), settings) == "cluster":
         # Reissue the cluster's own certificate if it is not valid yet. For another CA's, the local clock is more likely
         # wrong.
-        return 0.0 if row.source == "cluster" and row.issued.is_early(now_s) else row.issued.renewal_s
+        return 0.0 if row.source == "cluster" and row.issued.is_not_yet_valid(now_s) else row.issued.renewal_s
     if row.source == "cluster":
         return 0.0
     # Trying out a staging server must not replace trusted certificates.
     if is_from_another_server(state, row, settings.directory) and not is_staging(settings.directory):
         return 0.0
-    if row.updated_at_s > now_s + _AHEAD_S:
+    if row.updated_at_s > now_s + _FUTURE_TOLERANCE_S:
         return row.issued.renewal_s  # Its timestamp came from a clock that was ahead.
     return max(row.issued.renewal_s, compute_earliest_renewal_s(row))
 
 
-def _changed_s(state: State) -> float:
+def _settings_changed_at_s(state: State) -> float:
     """Return when the domain settings last changed, which cancels the backoff from earlier failures.
 
     Returns 0 at feature levels where changing the settings resets the backoff directly.

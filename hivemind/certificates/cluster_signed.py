@@ -22,7 +22,7 @@ LIFETIME = timedelta(days=90)
 CLOCK_SKEW = timedelta(minutes=5)
 
 
-def signed(
+def issue_server_certificate(
     ca: ClusterCA,
     key: ec.EllipticCurvePublicKey,
     names: Sequence[str],

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 log = structlog.get_logger()
 
-LONGEST_WAIT_S = 900.0
+PROPAGATION_TIMEOUT_S = 900.0
 """The timeout for a name server that responds but lacks the record.
 
 Some providers publish changes only every few minutes.
@@ -26,13 +26,13 @@ Some providers publish changes only every few minutes.
 BLIND_WAIT_S = 30.0
 """How long to wait for propagation if the name servers cannot be found or reached."""
 PORT = 53
-_ANSWER_S = 2.0
+_QUERY_TIMEOUT_S = 2.0
 _PAUSE_S = 2.0
-_MOST_ALIASES = 16
+_MAX_CNAME_HOPS = 16
 _ERRORS = (dns.exception.DNSException, OSError)
 
 
-def name_record(domain: str) -> str:
+def challenge_record_name(domain: str) -> str:
     """Return the DNS name of the challenge record for `domain`, with a trailing dot."""
     return f"_acme-challenge.{domain}."
 
@@ -58,7 +58,7 @@ class DnsLookups:
         A CNAME that comes from a wildcard is ignored, because it stops applying as soon as `name` has its own record.
         """
         await _import_resolver()
-        for _ in range(_MOST_ALIASES):
+        for _ in range(_MAX_CNAME_HOPS):
             target = await self._find_alias(name)
             if target is None or target == await self._find_alias(f"_{secrets.token_hex(8)}.{name.partition('.')[2]}"):
                 break
@@ -66,12 +66,12 @@ class DnsLookups:
         return name
 
     async def wait_for_record(self, name: str, value: str) -> None:
-        """Wait until all of the zone's name servers have the TXT record, for at most `LONGEST_WAIT_S`.
+        """Wait until all of the zone's name servers have the TXT record, for at most `PROPAGATION_TIMEOUT_S`.
 
         The name servers are queried directly, because resolvers cache the absence of a record.
         """
         await _import_resolver()
-        with trio.move_on_after(LONGEST_WAIT_S):
+        with trio.move_on_after(PROPAGATION_TIMEOUT_S):
             try:
                 resolver = self._make_resolver()
                 zone = await dns.asyncresolver.zone_for_name(name, resolver=resolver)
@@ -90,7 +90,7 @@ class DnsLookups:
             addresses = [address for kind in ("A", "AAAA") for address in await self._find(server, kind)]
             while True:
                 for address in addresses:
-                    values = await _ask_for_values(address, name)
+                    values = await _query_txt_values(address, name)
                     if values is not None:
                         if value.encode() in values:
                             return
@@ -124,10 +124,10 @@ def _make_resolver_at(servers: Sequence[tuple[str, int]]) -> dns.asyncresolver.R
     return resolver
 
 
-async def _ask_for_values(address: str, name: str) -> list[bytes] | None:
+async def _query_txt_values(address: str, name: str) -> list[bytes] | None:
     """Query the name server at `address` for TXT records. Return their values, or None if it does not respond."""
     try:
-        found = await _make_resolver_at([(address, PORT)]).resolve(name, "TXT", lifetime=_ANSWER_S)
+        found = await _make_resolver_at([(address, PORT)]).resolve(name, "TXT", lifetime=_QUERY_TIMEOUT_S)
     except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
         return []
     except _ERRORS:

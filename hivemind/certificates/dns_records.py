@@ -16,7 +16,7 @@ import structlog
 import trio
 
 from hivemind.certificates.acme import AcmeAway
-from hivemind.certificates.dns_lookups import DnsLookups, name_record
+from hivemind.certificates.dns_lookups import DnsLookups, challenge_record_name
 from hivemind.exports.delivery import TargetAway
 from hivemind.exports.http_target import authorization
 from runtime.outgoing_tls import make_client_context
@@ -58,9 +58,9 @@ class DnsHook:
     @asynccontextmanager
     async def record(self, domain: str, answer: str) -> AsyncIterator[None]:
         """Publish the challenge record of `domain` for as long as the context is open. Raises AcmeAway."""
-        name = await self._lookups.follow_aliases(name_record(domain))
+        name = await self._lookups.follow_aliases(challenge_record_name(domain))
         body = {"fqdn": name, "value": compute_record_value(answer)}
-        await self._ask("present", body)
+        await self._call_hook("present", body)
         try:
             await self._lookups.wait_for_record(body["fqdn"], body["value"])
             yield
@@ -68,11 +68,11 @@ class DnsHook:
             with trio.move_on_after(TIMEOUT_S) as scope:
                 scope.shield = True
                 try:
-                    await self._ask("cleanup", body)
+                    await self._call_hook("cleanup", body)
                 except AcmeAway as error:
                     log.warning("dns_record_stays", record=body["fqdn"], reason=str(error))
 
-    async def _ask(self, verb: str, body: dict[str, str]) -> None:
+    async def _call_hook(self, verb: str, body: dict[str, str]) -> None:
         url = f"{self._url}/{verb}"
         try:
             headers = {} if self._login is None else {"Authorization": authorization(self._login)}

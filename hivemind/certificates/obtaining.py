@@ -32,36 +32,38 @@ from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.certificates import pem
-from hivemind.certificates.accounts import Accounts, Sources
+from hivemind.certificates.accounts import Accounts, CredentialSources
 from hivemind.certificates.acme import AcmeClient, AcmeError, AcmeUnreachable, renewal_name
-from hivemind.certificates.agenda import agenda, list_inputs, source_of
-from hivemind.certificates.cluster_signed import signed
+from hivemind.certificates.agenda import choose_issuer, list_inputs, plan_certificates
+from hivemind.certificates.cluster_signed import issue_server_certificate
 from hivemind.certificates.dns_lookups import DnsLookups
 from hivemind.certificates.dns_records import DnsHook, DnsRecords
 from hivemind.certificates.lego.records import LegoRecords
-from hivemind.certificates.orders import PlacedOrder, answers
+from hivemind.certificates.orders import PlacedOrder, fetch_challenge_responses
 from hivemind.certificates.origins import is_from_another_server
-from hivemind.certificates.pace import Pace, compute_earliest_renewal_s
+from hivemind.certificates.pace import OrderTiming, compute_earliest_renewal_s
 from hivemind.certificates.public_names import is_address
-from hivemind.certificates.ready_nodes import Answering
-from hivemind.certificates.uploads import sealed
+from hivemind.certificates.ready_nodes import ChallengeWaiter
+from hivemind.certificates.uploads import encrypt_certificate
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.peer.ca import dump_key
 from runtime.peers.errors import CertificateInvalid
-from runtime.supervision.containment import contain
+from runtime.supervision.containment import report_error
 
 log = structlog.get_logger()
 
-AT_ONCE = 4
+MAX_CONCURRENT_ORDERS = 4
 """The maximum number of orders in progress at once, each for a different domain."""
-LONGEST_WAIT_S = 3600.0
+MAX_SLEEP_S = 3600.0
 """The longest sleep before checking the wall clock again, since the clock may have been changed."""
-_OF_CLUSTER = "it is from the cluster's own CA, which clients must trust: `hivemind admin ca` on a node prints that"
+_CLUSTER_CA_REMARK = (
+    "it is from the cluster's own CA, which clients must trust: `hivemind admin ca` on a node prints that"
+)
 _ATTEMPTS_PER_ORDER = 8
 """An order is abandoned after this many consecutive failures, even if the server has not invalidated it."""
-_GATHER_S = 0.2
+_DEBOUNCE_S = 0.2
 """How long state changes are batched before the work is planned again."""
 
 
@@ -77,7 +79,7 @@ class _Unreachable(Struct, frozen=True):
     until: float
 
 
-class CertificateKeeper:
+class CertificateController:
     """The controller that obtains and renews certificates while this node is the leader.
 
     `now_s` returns Unix time. `answering` waits until the nodes serve an HTTP-01 challenge, and is None if no waiting
@@ -90,12 +92,12 @@ class CertificateKeeper:
         proposer: Proposer,
         raft: RaftView,
         keys: DataKeys,
-        sources: Sources,
+        sources: CredentialSources,
         *,
         rng: random.Random,
         now_s: Callable[[], float],
-        pace: Pace | None = None,
-        answering: Answering | None = None,
+        pace: OrderTiming | None = None,
+        answering: ChallengeWaiter | None = None,
     ) -> None:
         self._fsm = fsm
         self._proposer = proposer
@@ -105,7 +107,7 @@ class CertificateKeeper:
         self._accounts = Accounts(fsm, keys, sources, self._record_step)
         self._rng = rng
         self._now_s = now_s
-        self._pace = pace or Pace()
+        self._pace = pace or OrderTiming()
         self._answering = answering
         self._lego_turn = trio.Lock()
         self._woken = trio.Event()
@@ -119,9 +121,9 @@ class CertificateKeeper:
     async def _lead(self, _term: int) -> None:
         working: set[str] = set()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._follow)
+            nursery.start_soon(self._watch_inputs)
             nursery.start_soon(self._renew_lost)
-            nursery.start_soon(self._follow_server)
+            nursery.start_soon(self._poll_renewal_info)
             while True:
                 self._woken = trio.Event()
                 now_s, begun = self._now_s(), trio.current_time()
@@ -129,22 +131,24 @@ class CertificateKeeper:
                 # due.
                 busy = set(working)
                 # In a thread, because it takes 20 ms for 1,000 domains.
-                todo = await trio.to_thread.run_sync(agenda, self._fsm.state, now_s)
+                todo = await trio.to_thread.run_sync(plan_certificates, self._fsm.state, now_s)
                 planned_s = trio.current_time() - begun
                 for command in todo.commands:
                     if not (await try_command(self._proposer, command)).is_answered:
                         await trio.sleep(1.0)
                 for name in (name for name in todo.due if name not in busy):
                     # A domain and its wildcard share one challenge record, which some providers overwrite as a whole.
-                    if len(working) < AT_ONCE and _strip_wildcard(name) not in map(_strip_wildcard, working):
+                    if len(working) < MAX_CONCURRENT_ORDERS and _strip_wildcard(name) not in map(
+                        _strip_wildcard, working
+                    ):
                         working.add(name)
                         nursery.start_soon(self._work, name, working)
-                with trio.move_on_after(min(LONGEST_WAIT_S, max(0.0, todo.next_s - now_s))):
+                with trio.move_on_after(min(MAX_SLEEP_S, max(0.0, todo.next_s - now_s))):
                     await self._woken.wait()
                 # Even under constant changes, planning takes at most a tenth of the time.
-                await trio.sleep(max(_GATHER_S, 10 * planned_s))
+                await trio.sleep(max(_DEBOUNCE_S, 10 * planned_s))
 
-    async def _follow(self) -> None:
+    async def _watch_inputs(self) -> None:
         """Wake the main loop whenever the inputs of the certificate plan change."""
         while True:
             self._woken.set()
@@ -164,7 +168,7 @@ class CertificateKeeper:
             if is_lost and row.source != "uploaded" and not row.renewal_asked:
                 await try_command(self._proposer, RenewCertificate(name))
 
-    async def _follow_server(self) -> None:
+    async def _poll_renewal_info(self) -> None:
         """Periodically fetch the ACME server's renewal advice. It suggests an earlier time before a revocation."""
         while True:
             await trio.sleep(self._rng.uniform(0.5, 1.0) * self._pace.renewal_info_s)
@@ -180,7 +184,7 @@ class CertificateKeeper:
             except (AcmeError, ConsensusError) as error:
                 log.info("renewal_times_not_read", reason=str(error))
             except Exception as error:
-                contain("renewal times", error)
+                report_error("renewal times", error)
 
     def _awaits_advice(self, row: Certificate, settings: DomainSettings) -> bool:
         """Return whether to fetch renewal advice for the certificate of `row` (RFC 9773, section 4.3).
@@ -214,12 +218,12 @@ class CertificateKeeper:
             try:
                 await self._obtain(name, settings)
             except (AcmeError, pem.Unusable, CertificateInvalid) as error:
-                await self._failed(name, error, settings)
+                await self._record_failure(name, error, settings)
             except (_Overtaken, ConsensusError):
                 raise
             except Exception as error:
-                contain(f"certificate {name}", error)
-                await self._failed(
+                report_error(f"certificate {name}", error)
+                await self._record_failure(
                     name, AcmeError(f"{type(error).__name__}: see the leader's log for details"), settings
                 )
         except (_Overtaken, ConsensusError) as error:
@@ -231,7 +235,7 @@ class CertificateKeeper:
             working.discard(name)
             self._woken.set()
 
-    async def _failed(self, name: str, error: Exception, settings: DomainSettings) -> None:
+    async def _record_failure(self, name: str, error: Exception, settings: DomainSettings) -> None:
         """Record the failure of an attempt with `settings`, and when to try again."""
         state, row, now_s = self._fsm.state, self._row(name), self._now_s()
         failures = 1 if row.failure is None else row.failure.attempts + 1
@@ -270,7 +274,7 @@ class CertificateKeeper:
             raise _Overtaken(outcome.message)
 
     async def _obtain(self, name: str, settings: DomainSettings) -> None:
-        if source_of(short(name), settings) == "cluster":
+        if choose_issuer(short(name), settings) == "cluster":
             await self._sign(name)
             return
         known = self._unreachable
@@ -279,14 +283,14 @@ class CertificateKeeper:
         if known is not None and is_known and not (row.renewal_asked and row.failure is None):
             raise AcmeUnreachable(known.reason, retry_after_s=known.until - trio.current_time())
         try:
-            await self._ask_server(name, settings)
+            await self._obtain_from_acme(name, settings)
         except AcmeUnreachable as error:
             until = trio.current_time() + max(self._pace.retry_s / 2, error.retry_after_s)
             self._unreachable = _Unreachable(settings, str(error), until)
             raise
         self._unreachable = None
 
-    async def _ask_server(self, name: str, settings: DomainSettings) -> None:
+    async def _obtain_from_acme(self, name: str, settings: DomainSettings) -> None:
         async with self._accounts.client(settings) as client:
             try:
                 await self._order(name, client, settings)
@@ -304,7 +308,7 @@ class CertificateKeeper:
         key = ec.generate_private_key(ec.SECP256R1())
         now = datetime.fromtimestamp(self._now_s(), UTC)
         ca = self._sources.ca()
-        certificate = signed(ca, key.public_key(), [short(name)], now)
+        certificate = issue_server_certificate(ca, key.public_key(), [short(name)], now)
         chain = certificate.public_bytes(serialization.Encoding.PEM).decode()
         cluster = self._fsm.state.cluster
         await self._issue(name, "cluster", chain + ("" if cluster is None else cluster.ca_chain_pem), key)
@@ -315,7 +319,9 @@ class CertificateKeeper:
         read = partial(pem.read, chain, dump_key(key), self._now_s(), by_user=False)
         found = await trio.to_thread.run_sync(read)
         # ACME certificates get no remark about trust, because users with their own ACME server know its CA.
-        issued, data_key = sealed(self._keys, replace(found, remark=_OF_CLUSTER if source == "cluster" else ""))
+        issued, data_key = encrypt_certificate(
+            self._keys, replace(found, remark=_CLUSTER_CA_REMARK if source == "cluster" else "")
+        )
         recorded = directory if self._fsm.state.feature_level >= CERTIFICATE_DIRECTORIES else ""
         await self._record_step(IssueCertificate(name, source, issued, data_key, recorded))
         until = datetime.fromtimestamp(issued.not_after_s, UTC)
@@ -334,11 +340,11 @@ class CertificateKeeper:
         order = self._row(name).order
         key = None
         if order is not None and order.directory == client.directory:
-            key = self._accounts.opened(order.key, order.data_key, _of_order(order.url))
+            key = self._accounts.opened(order.key, order.data_key, _order_binding(order.url))
         if order is None or key is None:
             if trio.current_time() < self._limited_until:
                 await trio.sleep_until(self._limited_until)
-            order, key = await self._begin(name, client, settings.acme_profile)
+            order, key = await self._place_order(name, client, settings.acme_profile)
         else:
             log.info("certificate_order_continues", certificate=name)
         prepare_http = partial(self._wait_for_nodes, domain, order, settings)
@@ -363,7 +369,7 @@ class CertificateKeeper:
         if self._answering is not None:
             await self._answering(domain, order.answers, settings.http_port)
 
-    async def _begin(
+    async def _place_order(
         self, name: str, client: AcmeClient, profile: str
     ) -> tuple[CertificateOrder, ec.EllipticCurvePrivateKey]:
         """Place an order, and store its challenge responses in the cluster state so that all nodes can serve them."""
@@ -371,13 +377,13 @@ class CertificateKeeper:
         replaced = "" if is_from_another_server(self._fsm.state, row, client.directory) else _renewal_name(row)
         url, placed = await client.order(short(name), replaced, profile)
         key = ec.generate_private_key(ec.SECP256R1())
-        value = self._keys.seal(dump_key(key).encode(), _of_order(url))
+        value = self._keys.seal(dump_key(key).encode(), _order_binding(url))
         order = CertificateOrder(
             url=url,
             directory=client.directory,
             key=value.sealed,
             data_key=value.data_key.id,
-            answers=await answers(client, placed),
+            answers=await fetch_challenge_responses(client, placed),
         )
         await self._record_step(ReportOrder(name=name, order=order, data_key=value.data_key))
         return order, key
@@ -394,5 +400,5 @@ def _renewal_name(row: Certificate) -> str:
     return renewal_name(x509.load_pem_x509_certificate(row.issued.chain.encode()))
 
 
-def _of_order(url: str) -> bytes:
+def _order_binding(url: str) -> bytes:
     return b"acme-order:" + url.encode()

@@ -59,7 +59,7 @@ class PlacedOrder:
             unsettled = ("ready", "processing")
             order = await client.settled(self._url, Order, unsettled=unsettled, timeout_s=DECISION_TIMEOUT_S)
         if order.status != "valid" or order.certificate is None:
-            raise self._refused(order.error, f"the order is {order.status}")
+            raise self._make_final_error(order.error, f"the order is {order.status}")
         try:
             return await client.certificate(order.certificate)
         except AcmeError as error:
@@ -79,15 +79,15 @@ class PlacedOrder:
     async def _prove_by_dns(self, url: str, authorization: Authorization, dns: DnsRecords) -> None:
         async with AsyncExitStack() as records:
             try:
-                challenge = chosen(authorization, by_dns=True)
-                answer = self._client.answer_to(challenge.token)
+                challenge = choose_challenge(authorization, by_dns=True)
+                answer = self._client.key_authorization(challenge.token)
                 await records.enter_async_context(dns.record(authorization.identifier.value, answer))
             except AcmeError as error:
                 if self._prepare_http is None:
                     raise
                 reason = str(error)
             else:
-                await self._prove(url, challenge)
+                await self._complete_challenge(url, challenge)
                 return
         log.info("certificate_tries_http", domain=authorization.identifier.value, reason=reason)
         try:
@@ -98,11 +98,11 @@ class PlacedOrder:
 
     async def _prove_by_http(self, url: str, authorization: Authorization) -> None:
         assert self._prepare_http is not None
-        challenge = chosen(authorization, by_dns=False)
+        challenge = choose_challenge(authorization, by_dns=False)
         await self._prepare_http()
-        await self._prove(url, challenge)
+        await self._complete_challenge(url, challenge)
 
-    async def _prove(self, url: str, challenge: Challenge) -> None:
+    async def _complete_challenge(self, url: str, challenge: Challenge) -> None:
         """Ask the server to validate `challenge` of the authorization at `url`, and wait for the result.
 
         Raises AcmeError if the validation fails.
@@ -122,14 +122,14 @@ class PlacedOrder:
 
     def _require_valid(self, authorization: Authorization) -> None:
         if authorization.status != "valid":
-            raise self._refused(authorization.error, f"the authorization is {authorization.status}")
+            raise self._make_final_error(authorization.error, f"the authorization is {authorization.status}")
 
-    def _refused(self, problem: Problem | None, otherwise: str) -> AcmeError:
+    def _make_final_error(self, problem: Problem | None, otherwise: str) -> AcmeError:
         reason = otherwise if problem is None else str(problem)
         return AcmeError(f"{self._client.host}: {reason}", "" if problem is None else problem.kind, is_final=True)
 
 
-def chosen(authorization: Authorization, *, by_dns: bool) -> Challenge:
+def choose_challenge(authorization: Authorization, *, by_dns: bool) -> Challenge:
     """Return the authorization's DNS-01 or HTTP-01 challenge. Raises AcmeError if the server does not offer it."""
     kind = DNS if by_dns else HTTP
     challenge = next((one for one in authorization.challenges if one.type == kind), None)
@@ -141,11 +141,11 @@ def chosen(authorization: Authorization, *, by_dns: bool) -> Challenge:
     )
 
 
-async def answers(client: AcmeClient, order: Order) -> dict[str, str]:
+async def fetch_challenge_responses(client: AcmeClient, order: Order) -> dict[str, str]:
     """Return the responses to the order's HTTP-01 challenges, keyed by token."""
     found = [await client.get(url, Authorization) for url in order.authorizations]
     tokens = [one.token for authorization in found for one in authorization.challenges if one.type == HTTP]
-    return {token: client.answer_to(token) for token in tokens}
+    return {token: client.key_authorization(token) for token in tokens}
 
 
 def signing_request(key: ec.EllipticCurvePrivateKey, domain: str) -> bytes:

@@ -21,7 +21,7 @@ _FEW_FAILING = 20
 """This many domains can each fail five times while using only a third of an account's burst of orders."""
 
 
-class Pace(Struct, frozen=True, kw_only=True):
+class OrderTiming(Struct, frozen=True, kw_only=True):
     """The retry and polling intervals for certificate orders.
 
     Attributes:
@@ -56,7 +56,7 @@ class Pace(Struct, frozen=True, kw_only=True):
         return max(pause_s, failing * self.order_interval_s) if failing > _FEW_FAILING else pause_s
 
 
-FAST = Pace(retry_s=1.0, order_interval_s=0.1, limited_s=1.0)
+FAST_TIMING = OrderTiming(retry_s=1.0, order_interval_s=0.1, limited_s=1.0)
 """Short intervals, for clusters that run on a single machine."""
 
 

@@ -50,7 +50,7 @@ class Unusable(ValueError):
         super().__init__(f"{field}: {reason}")
 
 
-class ReadCertificate(Struct, frozen=True, kw_only=True):
+class ParsedCertificate(Struct, frozen=True, kw_only=True):
     """A validated certificate with its private key.
 
     Attributes:
@@ -68,7 +68,7 @@ class ReadCertificate(Struct, frozen=True, kw_only=True):
     remark: str
 
 
-def read(chain: str, key: str, now_s: float, *, by_user: bool = True) -> ReadCertificate:
+def read(chain: str, key: str, now_s: float, *, by_user: bool = True) -> ParsedCertificate:
     """Parse and validate a certificate chain and its private key.
 
     The chain's certificates may be in any order, and the key may be in the same text.
@@ -87,8 +87,8 @@ def read(chain: str, key: str, now_s: float, *, by_user: bool = True) -> ReadCer
         raise Unusable("certificate", f"a part of it cannot be read: {error}") from error
 
 
-def _read(chain: str, key: str, now_s: float, *, by_user: bool) -> ReadCertificate:
-    certificates = certificates_in(chain)
+def _read(chain: str, key: str, now_s: float, *, by_user: bool) -> ParsedCertificate:
+    certificates = parse_certificates(chain)
     private_key = _private_key(key or chain, "key" if key else "certificate")
     public_key = private_key.public_key()
     leaf = next((one for one in certificates if one.public_key() == public_key), None)
@@ -96,14 +96,14 @@ def _read(chain: str, key: str, now_s: float, *, by_user: bool) -> ReadCertifica
         raise Unusable("key", f"it does not match the certificate of {_subject(certificates[0])}")
     domains = _domains(leaf)
     if not domains:
-        name = name_of(leaf.subject)
+        name = get_common_name(leaf.subject)
         raise Unusable("certificate", f"expected a subject alternative name: browsers ignore the common name {name!r}")
     if leaf.not_valid_after_utc.timestamp() <= now_s:
         raise Unusable("certificate", f"it expired on {leaf.not_valid_after_utc:%Y-%m-%d}")
-    ordered = _ordered(leaf, certificates)
+    ordered = _order_chain(leaf, certificates)
     if by_user:
         _refuse_without_intermediate(ordered, certificates)
-    return ReadCertificate(
+    return ParsedCertificate(
         chain="".join(one.public_bytes(serialization.Encoding.PEM).decode() for one in ordered),
         key=private_key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
@@ -111,12 +111,12 @@ def _read(chain: str, key: str, now_s: float, *, by_user: bool) -> ReadCertifica
         domains=domains,
         not_before_s=leaf.not_valid_before_utc.timestamp(),
         not_after_s=leaf.not_valid_after_utc.timestamp(),
-        issuer=name_of(leaf.issuer),
+        issuer=get_common_name(leaf.issuer),
         remark=_remark(ordered),
     )
 
 
-def certificates_in(text: str) -> list[x509.Certificate]:
+def parse_certificates(text: str) -> list[x509.Certificate]:
     """Parse all certificates in PEM `text`. Raises Unusable if there are none, or if one is corrupt."""
     blocks = [block[0] for block in _BLOCK.finditer(text) if block[1] in ("CERTIFICATE", "TRUSTED CERTIFICATE")]
     if not blocks:
@@ -153,14 +153,14 @@ def _domains(leaf: x509.Certificate) -> tuple[str, ...]:
     return tuple(dict.fromkeys([*(name.lower() for name in names.get_values_for_type(x509.DNSName)), *addresses]))
 
 
-def _ordered(leaf: x509.Certificate, certificates: Sequence[x509.Certificate]) -> list[x509.Certificate]:
+def _order_chain(leaf: x509.Certificate, certificates: Sequence[x509.Certificate]) -> list[x509.Certificate]:
     """Return the chain in order from `leaf` upwards. The root is omitted, because clients already have it."""
     chain = [leaf]
     while True:
         issuers = [one for one in certificates if one.subject == chain[-1].issuer]
         above = next((one for one in issuers if _has_signed(one, chain[-1])), None)
         if above is None and issuers:
-            reason = f"certificate {name_of(chain[-1].issuer)!r} in it has not signed certificate {_subject(chain[-1])}"
+            reason = f"certificate {get_common_name(chain[-1].issuer)!r} in it has not signed certificate {_subject(chain[-1])}"
             raise Unusable("certificate", f"{reason}: it is another one of the same name, or damaged")
         if above is None or above in chain or _is_root(above, certificates):
             return chain
@@ -191,7 +191,12 @@ def _refuse_without_intermediate(chain: Sequence[x509.Certificate], certificates
     URL for its issuer's certificate.
     """
     leaf, *above = chain
-    if above or not _known_roots() or _is_known(leaf.issuer) or leaf.issuer in [one.subject for one in certificates]:
+    if (
+        above
+        or not _known_roots()
+        or _is_trusted_root_name(leaf.issuer)
+        or leaf.issuer in [one.subject for one in certificates]
+    ):
         return
     try:
         access = leaf.extensions.get_extension_for_class(x509.AuthorityInformationAccess).value
@@ -199,7 +204,7 @@ def _refuse_without_intermediate(chain: Sequence[x509.Certificate], certificates
         return
     place = next((one.access_location.value for one in access if one.access_method == _CA_ISSUERS), None)
     if place is not None:
-        issuer = name_of(leaf.issuer)
+        issuer = get_common_name(leaf.issuer)
         raise Unusable("certificate", f"the intermediate certificate {issuer!r} is missing: add it, from {place}")
 
 
@@ -207,9 +212,9 @@ def _remark(chain: Sequence[x509.Certificate]) -> str:
     issuer = chain[-1].issuer
     if issuer == chain[-1].subject:
         return "it is self-signed: clients trust it only if they have it"
-    if _is_known(issuer):
+    if _is_trusted_root_name(issuer):
         return ""
-    return f"{name_of(issuer)!r}, which issued it, is not a public root CA: clients need that certificate"
+    return f"{get_common_name(issuer)!r}, which issued it, is not a public root CA: clients need that certificate"
 
 
 @cache
@@ -225,16 +230,16 @@ def _known_roots() -> frozenset[_Attributes]:
     )
 
 
-def _is_known(name: x509.Name) -> bool:
+def _is_trusted_root_name(name: x509.Name) -> bool:
     return frozenset((_LONG_NAMES.get(part.oid, ""), part.value) for part in name) in _known_roots()
 
 
 def _subject(certificate: x509.Certificate) -> str:
     domains = _domains(certificate)
-    return domains[0] if domains else name_of(certificate.subject)
+    return domains[0] if domains else get_common_name(certificate.subject)
 
 
-def name_of(name: x509.Name) -> str:
+def get_common_name(name: x509.Name) -> str:
     """Return the common name, or the whole distinguished name if there is no common name."""
     common = name.get_attributes_for_oid(NameOID.COMMON_NAME)
     return str(common[0].value) if common else name.rfc4514_string()

@@ -20,12 +20,12 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.credentials.data_keys import DataKeys
-from runtime.supervision.problems import end_problem, note_problem
+from runtime.supervision.problems import end_problem, record_problem
 
 log = structlog.get_logger()
 
 
-def bound_to(chain: str) -> bytes:
+def key_binding(chain: str) -> bytes:
     """Return the associated data for encrypting the private key of `chain`.
 
     It binds the encrypted key to its certificate, so that the key cannot be decrypted for another one.
@@ -35,10 +35,10 @@ def bound_to(chain: str) -> bytes:
     return b"certificate:" + sha256(public).digest()
 
 
-def opened(keys: DataKeys, state: State, issued: IssuedCertificate) -> PemBundle:
+def decrypt_certificate(keys: DataKeys, state: State, issued: IssuedCertificate) -> PemBundle:
     """Return a certificate with its decrypted key. Raises CertificateUnavailable if this node cannot decrypt it."""
     try:
-        key = keys.open(state, issued.key, issued.data_key, bound_to(issued.chain))
+        key = keys.open(state, issued.key, issued.data_key, key_binding(issued.chain))
     except CryptoError as error:
         raise CertificateUnavailable(
             "its private key was encrypted with a key that this cluster does not have: upload the certificate again"
@@ -72,10 +72,10 @@ class ServedCertificates:
                 bundles[key] = before
                 continue
             try:
-                bundles[key] = issued, opened(self._keys, state, issued)
+                bundles[key] = issued, decrypt_certificate(self._keys, state, issued)
             except CertificateUnavailable as error:
                 log.warning("certificate_unavailable", certificate=key, reason=str(error))
-                note_problem("certificate_unavailable", str(error), subject=key, again_s=math.inf)
+                record_problem("certificate_unavailable", str(error), subject=key, again_s=math.inf)
                 bundles[key] = issued, None
             await trio.lowlevel.checkpoint()
         for key, (_, bundle) in self._bundles.items():

@@ -11,7 +11,7 @@ from consensus.model.certificate import IssuedCertificate, PemBundle
 from consensus.model.secret import DataKey
 from consensus.store.state import State
 from hivemind.certificates import pem
-from hivemind.certificates.store import bound_to, opened
+from hivemind.certificates.store import decrypt_certificate, key_binding
 from hivemind.credentials.data_keys import DataKeys
 
 
@@ -32,14 +32,14 @@ class Uploads:
             found = await trio.to_thread.run_sync(pem.read, certificate, key, self._now_s())
         except pem.Unusable as error:
             raise CertificateRefused(str(error)) from None
-        return sealed(self._keys, found)
+        return encrypt_certificate(self._keys, found)
 
     def open(self, state: State, issued: IssuedCertificate) -> PemBundle:
-        return opened(self._keys, state, issued)
+        return decrypt_certificate(self._keys, state, issued)
 
 
-def sealed(keys: DataKeys, found: pem.ReadCertificate) -> tuple[IssuedCertificate, DataKey]:
-    value = keys.seal(found.key.encode(), bound_to(found.chain))
+def encrypt_certificate(keys: DataKeys, found: pem.ParsedCertificate) -> tuple[IssuedCertificate, DataKey]:
+    value = keys.seal(found.key.encode(), key_binding(found.chain))
     issued = IssuedCertificate(
         chain=found.chain,
         domains=found.domains,

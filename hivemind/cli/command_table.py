@@ -12,12 +12,12 @@ from hivemind.deferred_imports import clean_docstring
 
 APPS = "Single apps and containers"
 FILES = "Deploying from files and templates"
-NOUNS = "Resources, each with ls, info, create and others"
+RESOURCES = "Resources, each with ls, info, create and others"
 CLUSTER = "Cluster"
 ACCESS = "Access"
 MORE = "More"
 
-PLACES: Mapping[str, Mapping[str, str]] = {
+COMMAND_LOCATIONS: Mapping[str, Mapping[str, str]] = {
     APPS: {
         "run": "commands.apps.run:run",
         "ps": "container ls",
@@ -46,7 +46,7 @@ PLACES: Mapping[str, Mapping[str, str]] = {
         "delete": "commands.stacks.apply:delete",
         "helm": "commands.helm.releases:helm",
     },
-    NOUNS: {
+    RESOURCES: {
         "app": "commands.apps.app:app",
         "job": "commands.apps.job:job",
         "container": "commands.containers.container:container",
@@ -164,7 +164,7 @@ RECOMMENDED: Mapping[str, tuple[str, ...]] = {
 }  # fmt: skip
 """Maps advice on the recommended way to do a task to the older or narrower commands that show it."""
 _ADVICE = {path: advice for advice, paths in RECOMMENDED.items() for path in paths}
-_IGNORED = {"rm": (("--force", "-f"), ("--volumes", "-v"))}
+_IGNORED_FLAGS = {"rm": (("--force", "-f"), ("--volumes", "-v"))}
 """Flags that are accepted but have no effect, because Docker users type them out of habit."""
 
 
@@ -192,14 +192,14 @@ class CommandTable(LazyCommands):
         from hivemind.cli.generated_nouns import PLAIN_NOUNS
 
         self._plain = {noun.command: noun for noun in PLAIN_NOUNS}
-        places = {name: place for section in PLACES.values() for name, place in section.items()}
+        places = {name: place for section in COMMAND_LOCATIONS.values() for name, place in section.items()}
         super().__init__({**places, **dict.fromkeys(self._plain, "")})
         self.prepare = prepare
 
     def list_sections(self) -> Iterator[tuple[str, list[str]]]:
         """Yield each heading with its command names, in the order of `help --all`."""
-        for heading, commands in PLACES.items():
-            yield heading, [*commands, *(self._plain if heading == NOUNS else ())]
+        for heading, commands in COMMAND_LOCATIONS.items():
+            yield heading, [*commands, *(self._plain if heading == RESOURCES else ())]
 
     def load(self, name: str) -> click.Command:
         if ":" not in (full := self._places[name]) and full:
@@ -220,7 +220,9 @@ class CommandTable(LazyCommands):
         short.name = name
         short.short_help = command.short_help
         short.help = f"{clean_docstring(command.help or '')}\n\nShort for `hivemind {full}`."
-        flags = [click.Option(flag, is_flag=True, expose_value=False, hidden=True) for flag in _IGNORED.get(name, ())]
+        flags = [
+            click.Option(flag, is_flag=True, expose_value=False, hidden=True) for flag in _IGNORED_FLAGS.get(name, ())
+        ]
         # Copy the parameters, because shell completion is configured separately for each command.
         short.params = [*map(copy.copy, command.params), *flags]
         return short

@@ -14,26 +14,26 @@ import click
 
 from hivemind.client import ApiError, ClientError, ServerUnreachable, UntrustedServer
 from hivemind.exception_groups import first_error
-from hivemind.terminal.remarks import Exit, warn_only_once
+from hivemind.terminal.remarks import ExitCode, warn_only_once
 
 LIST_NAMESPACES = "hivemind.list_namespaces"
 """The key in click's `meta` of a function that lists the cluster's namespaces, for hints in error messages."""
-_BY_STATUS = {
-    400: Exit.USAGE,
-    422: Exit.USAGE,
-    401: Exit.AUTHENTICATION,
-    403: Exit.PERMISSION,
-    404: Exit.NOT_FOUND,
-    409: Exit.CONFLICT,
+_EXIT_BY_STATUS = {
+    400: ExitCode.USAGE,
+    422: ExitCode.USAGE,
+    401: ExitCode.AUTHENTICATION,
+    403: ExitCode.PERMISSION,
+    404: ExitCode.NOT_FOUND,
+    409: ExitCode.CONFLICT,
 }
 
 
-_IF_UNTRUSTED = (
+_UNTRUSTED_SERVER_HINT = (
     "hivemind: somebody may be intercepting the connection. If the cluster was recreated, run `hivemind admin ca"
     " --fingerprint` on a node, and here `hivemind login --ca-fingerprint FINGERPRINT`. If the certificate is"
     " expired or not yet valid, check the clocks of both machines"
 )
-_IF_UNKNOWN_CA = (
+_UNKNOWN_CA_HINT = (
     "hivemind: at a node's own address, the certificate is from the cluster's CA. To trust it, log in with"
     " `hivemind login`, or set HIVEMIND_CA_FINGERPRINT to the output of `hivemind admin ca --fingerprint` on a node"
 )
@@ -90,12 +90,12 @@ def _suggest_list(absent: re.Match[str]) -> str:
     )
 
 
-def choose_exit_code(error: ClientError) -> Exit:
+def choose_exit_code(error: ClientError) -> ExitCode:
     if isinstance(error, ServerUnreachable):
-        return Exit.CONNECTION
+        return ExitCode.CONNECTION
     if isinstance(error, ApiError):
-        return _BY_STATUS.get(error.status, Exit.GENERAL)
-    return Exit.GENERAL
+        return _EXIT_BY_STATUS.get(error.status, ExitCode.GENERAL)
+    return ExitCode.GENERAL
 
 
 def _print_error(error: ClientError) -> None:
@@ -123,7 +123,7 @@ def _exit_on_error(error: OSError) -> NoReturn:
     if error.errno == errno.ENOSPC and error.filename is None:
         # Discard the buffered output, or Python would report the error again when it flushes at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-    sys.exit(Exit.GENERAL)
+    sys.exit(ExitCode.GENERAL)
 
 
 @contextmanager
@@ -140,7 +140,7 @@ def translate_deploy_errors() -> Iterator[None]:
         raise (click.UsageError if isinstance(error, InvalidInput) else click.ClickException)(str(error)) from None
 
 
-class ExitCodes(click.Group):
+class ErrorHandlingGroup(click.Group):
     """The base of the root command group. It prints client errors to standard error, and sets the exit code."""
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -151,7 +151,7 @@ class ExitCodes(click.Group):
             problem = error
         except KeyboardInterrupt:
             click.echo(err=True)
-            sys.exit(Exit.INTERRUPTED)
+            sys.exit(ExitCode.INTERRUPTED)
         except BrokenPipeError:
             raise  # Click handles this and exits.
         except OSError as error:
@@ -163,7 +163,7 @@ class ExitCodes(click.Group):
                 raise first from None
             if group.split(KeyboardInterrupt)[1] is None:
                 click.echo(err=True)
-                sys.exit(Exit.INTERRUPTED)
+                sys.exit(ExitCode.INTERRUPTED)
             if not isinstance(first, ClientError) or group.split(ClientError)[1] is not None:
                 raise
             problem = first
@@ -171,7 +171,7 @@ class ExitCodes(click.Group):
         if isinstance(problem, ApiError) and problem.status == 401:
             click.echo("hivemind: log in with `hivemind login`, or set HIVEMIND_TOKEN", err=True)
         if isinstance(problem, UntrustedServer):
-            click.echo(_IF_UNTRUSTED, err=True)
+            click.echo(_UNTRUSTED_SERVER_HINT, err=True)
         elif isinstance(problem, ServerUnreachable) and "CERTIFICATE_VERIFY_FAILED" in str(problem):
-            click.echo(_IF_UNKNOWN_CA, err=True)
+            click.echo(_UNKNOWN_CA_HINT, err=True)
         sys.exit(choose_exit_code(problem))

@@ -16,7 +16,7 @@ from hivemind.manual.search import search_index, search_text
 from hivemind.manual.terminal import page_text, topics_text
 from hivemind.terminal.table import compute_widths, lay_out_row
 
-_WIDEST = 100
+_MAX_WIDTH = 100
 """The maximum width of a manual page, because longer lines are hard to read."""
 _GAP = 2
 
@@ -97,7 +97,7 @@ def _make_hint(name: str, names: Sequence[str]) -> str:
 
 def _print(page: Page) -> None:
     size = shutil.get_terminal_size()
-    text = page_text(page, min(size.columns, _WIDEST), _format_columns, lambda title: click.style(title, bold=True))
+    text = page_text(page, min(size.columns, _MAX_WIDTH), _format_columns, lambda title: click.style(title, bold=True))
     if sys.stdout.isatty() and text.count("\n") >= size.lines:
         click.echo_via_pager(text)
     else:

@@ -7,7 +7,7 @@ import click
 from hivemind.cli.command_table import CommandTable, add_recommendations
 from hivemind.cli.connection.completed_names import complete_names
 from hivemind.cli.connection.session import add_outer_options
-from hivemind.cli.synonyms import Words
+from hivemind.cli.synonyms import RootGroup
 from hivemind.terminal.terminal_text import protect_terminal
 
 
@@ -25,7 +25,7 @@ def _print_version(context: click.Context, parameter: click.Parameter, value: bo
 
 
 @click.group(
-    cls=Words,
+    cls=RootGroup,
     commands=CommandTable(_prepare),
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
 )

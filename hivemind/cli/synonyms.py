@@ -13,15 +13,15 @@ from typing import Any
 import click
 
 from hivemind.cli.command_table import MAIN_COMMANDS
-from hivemind.cli.compat.commands import Meaning, translate_habit
+from hivemind.cli.compat.commands import Translation, translate_by_rules
 from hivemind.cli.compat.compose import translate_compose
-from hivemind.cli.connection.session import TYPED
-from hivemind.cli.exits import ExitCodes, report
-from hivemind.terminal.remarks import Exit, warn
+from hivemind.cli.connection.session import TYPED_ARGS_KEY
+from hivemind.cli.exits import ErrorHandlingGroup, report
+from hivemind.terminal.remarks import ExitCode, warn
 
 _VERBS = (("ls", "list"), ("info", "inspect", "show", "describe"), ("delete", "rm", "remove"), ("create", "add"))
 """Sets of synonymous verbs. A command group defines at most one verb of each set, and the others are its aliases."""
-_NOUNS = {
+_RESOURCE_ALIASES = {
     "addresses": "address",
     "cj": "job",
     "cm": "config-file",
@@ -52,22 +52,34 @@ _NOUNS = {
     "svc": "service",
 }
 """Maps kubectl's resource names, and irregular plurals, to Hivemind's command groups."""
-_KUBECTL = ("get", "describe", "delete")
+_KUBECTL_VERBS = ("get", "describe", "delete")
 """kubectl's verbs that precede the resource type."""
 _TOOLS = {"docker": (), "docker-compose": ("compose",), "k3s": (), "kubectl": (), "nomad": (), "podman": ()}
 """Maps a tool name that users may type before a command, such as `docker`, to the words that replace it."""
-_SHARED = ("-n", "--namespace", "--context", "-o", "--output")
-_WITH_SWITCHES = ("apply", "delete", "describe", "drain", "get", "logs", "rollout", "scale", "set", "stack", "wait")
+_GLOBAL_FLAGS = ("-n", "--namespace", "--context", "-o", "--output")
+_COMMANDS_WITH_BOOLEAN_VALUES = (
+    "apply",
+    "delete",
+    "describe",
+    "drain",
+    "get",
+    "logs",
+    "rollout",
+    "scale",
+    "set",
+    "stack",
+    "wait",
+)
 """Commands of kubectl and docker whose boolean flags may have values, as in ``--timestamps=true``."""
 _KUBECTL_SETS = frozenset(("env", "image", "resources"))
 _ON, _OFF = re.compile(r"^(--[a-z-]+|-[a-z])=true$"), re.compile(r"(--[a-z-]+|-[a-z])=false")
-_OF_DELETE = re.compile(r"--(ignore-not-found|now|force|(cascade|grace-period)=\S+)")
+_IGNORED_DELETE_FLAGS = re.compile(r"--(ignore-not-found|now|force|(cascade|grace-period)=\S+)")
 """Flags of kubectl's ``delete`` and ``drain`` that are dropped. Containers have their own grace period."""
-_MAY_LACK = "hivemind.may-lack"
+_IGNORE_NOT_FOUND = "hivemind.may-lack"
 """The key in click's `meta` that makes deleting a nonexistent object count as success."""
 
 
-class Words(ExitCodes):
+class RootGroup(ErrorHandlingGroup):
     """The root command group. It resolves synonyms, and suggests equivalents for other tools' commands."""
 
     def resolve_command(
@@ -79,18 +91,18 @@ class Words(ExitCodes):
 
             if (group := find_continuations(args)) is not None:
                 return args[0], group, []
-        ctx.meta[TYPED] = tuple(args)
-        if args[0] in _KUBECTL and not ctx.resilient_parsing:
+        ctx.meta[TYPED_ARGS_KEY] = tuple(args)
+        if args[0] in _KUBECTL_VERBS and not ctx.resilient_parsing:
             # Imported lazily, like the imports below, because every command imports this module.
             from hivemind.cli.compat.kubectl import split_by_kind
 
-            commands = split_by_kind(args, lambda kind: _find_kubectl_noun(self, kind) is not None)
+            commands = split_by_kind(args, lambda kind: _find_kubectl_resource_type(self, kind) is not None)
             if len(commands) > 1:
-                return args[0], _Several(commands), []
+                return args[0], _CommandSequence(commands), []
             (args,) = commands
         args = self._translate(ctx, args)
         named = len(args) > 1 and not args[1].startswith("-") and "-f" not in args
-        if args[0] in _KUBECTL and (named or args[0] not in self.commands) and not ctx.resilient_parsing:
+        if args[0] in _KUBECTL_VERBS and (named or args[0] not in self.commands) and not ctx.resilient_parsing:
             raise click.UsageError(self._explain_missing_kind(args), ctx)
         return super().resolve_command(ctx, args)
 
@@ -100,12 +112,14 @@ class Words(ExitCodes):
         Raises click.UsageError with an explanation if the command has no equivalent.
         """
         # Do not rewrite the arguments of a container's command, such as those that `set` takes.
-        if args[0] in _WITH_SWITCHES and (args[0] != "set" or ("--" not in args and _KUBECTL_SETS.intersection(args))):
+        if args[0] in _COMMANDS_WITH_BOOLEAN_VALUES and (
+            args[0] != "set" or ("--" not in args and _KUBECTL_SETS.intersection(args))
+        ):
             args = [_ON.sub(r"\1", word) for word in args if not _OFF.fullmatch(word)]
         if args[0] in ("delete", "drain", "rm"):
             if "--ignore-not-found" in args:
-                ctx.meta[_MAY_LACK] = True
-            args = [word for word in args if not _OF_DELETE.fullmatch(word)]
+                ctx.meta[_IGNORE_NOT_FOUND] = True
+            args = [word for word in args if not _IGNORED_DELETE_FLAGS.fullmatch(word)]
         on_terminal = sys.stdin.isatty() and sys.stdout.isatty()
         known = translate_compose(args, on_terminal=on_terminal) or _translate_known(args)
         if known is not None and known.answer and not ctx.resilient_parsing:
@@ -113,7 +127,7 @@ class Words(ExitCodes):
         if known is not None and known.words:
             args = list(known.words)
             if known.may_lack:
-                ctx.meta[_MAY_LACK] = True
+                ctx.meta[_IGNORE_NOT_FOUND] = True
             for text in () if ctx.resilient_parsing else known.warnings:
                 warn(text)
         if ctx.resilient_parsing and args[0] == "get" and len(args) > 1:
@@ -139,7 +153,7 @@ class Words(ExitCodes):
         try:
             return super().invoke(ctx)
         except SystemExit as end:
-            if end.code != Exit.NOT_FOUND or _MAY_LACK not in ctx.meta:
+            if end.code != ExitCode.NOT_FOUND or _IGNORE_NOT_FOUND not in ctx.meta:
                 raise
         except click.exceptions.NoArgsIsHelpError as error:
             click.echo(error.format_message())
@@ -175,7 +189,7 @@ def _drop_tool(words: list[str]) -> list[str]:
     return words
 
 
-class _Several(click.Command):
+class _CommandSequence(click.Command):
     """Runs the commands for several resource kinds in sequence, as in kubectl's comma-separated kinds."""
 
     def __init__(self, commands: Sequence[list[str]]) -> None:
@@ -187,7 +201,7 @@ class _Several(click.Command):
 
         assert ctx.parent is not None
         root = ctx.parent.command
-        assert isinstance(root, Words)
+        assert isinstance(root, RootGroup)
         # Resolve all commands before running the first.
         found = [root.resolve_command(ctx.parent, words) for words in self._commands]
         deletes = self.name == "delete"
@@ -210,25 +224,25 @@ class _Several(click.Command):
         report(errors)
 
 
-def _translate_known(words: Sequence[str]) -> Meaning | None:
+def _translate_known(words: Sequence[str]) -> Translation | None:
     """Translate another tool's command, or return None if it is not known.
 
     Global flags, such as ``-n shop``, may appear at any position.
     """
-    known = _translate_flags(words) or translate_habit(words)
+    known = _translate_flags(words) or translate_by_rules(words)
     if known is not None and known.words:
         return known
     left, shared = list[str](), list[str]()
     for place, word in enumerate(words):
-        is_value = place > 0 and words[place - 1] in _SHARED
-        (shared if is_value or word.partition("=")[0] in _SHARED else left).append(word)
+        is_value = place > 0 and words[place - 1] in _GLOBAL_FLAGS
+        (shared if is_value or word.partition("=")[0] in _GLOBAL_FLAGS else left).append(word)
     if not shared or "--" in words or not left:
         return known
-    found = _translate_flags(left) or translate_habit(left)
+    found = _translate_flags(left) or translate_by_rules(left)
     return known if found is None or not found.words else found._replace(words=[*found.words, *shared])
 
 
-def _translate_flags(words: Sequence[str]) -> Meaning | None:
+def _translate_flags(words: Sequence[str]) -> Translation | None:
     """Translate a Swarm or kubectl command whose flags have a different form in Hivemind."""
     if words[0] == "service":
         from hivemind.cli.compat.swarm import translate_swarm
@@ -247,11 +261,15 @@ def canonicalise(root: click.Group, words: Sequence[str]) -> list[str]:
     ``nodes`` and ``get nodes`` become ``node ls``, and ``app rm web`` becomes ``app delete web``.
     """
     words = list(words)
-    if words[0] in _KUBECTL and len(words) > 1 and (noun := _find_kubectl_noun(root, words[1])) is not None:
+    if (
+        words[0] in _KUBECTL_VERBS
+        and len(words) > 1
+        and (noun := _find_kubectl_resource_type(root, words[1])) is not None
+    ):
         named = len(words) > 2 and not words[2].startswith("-")
         verb = "info" if named or words[0] == "describe" else "ls"
         words[:2] = [noun, "delete" if words[0] == "delete" else verb]
-    elif words[0] not in root.commands and (noun := _find_noun(root, words[0])) is not None:
+    elif words[0] not in root.commands and (noun := _find_resource_type(root, words[0])) is not None:
         plural = words[0].endswith("s") and (len(words) == 1 or words[1] not in ("-h", "--help"))
         words[:1] = [noun, "ls"] if plural and (len(words) == 1 or words[1].startswith("-")) else [noun]
     group: click.Command | None = root
@@ -263,15 +281,15 @@ def canonicalise(root: click.Group, words: Sequence[str]) -> list[str]:
     return words
 
 
-def _find_kubectl_noun(root: click.Group, word: str) -> str | None:
-    """Like `_find_noun`, but map kubectl's deployments to apps."""
-    return "app" if word.removesuffix("s") == "deployment" else _find_noun(root, word)
+def _find_kubectl_resource_type(root: click.Group, word: str) -> str | None:
+    """Like `_find_resource_type`, but map kubectl's deployments to apps."""
+    return "app" if word.removesuffix("s") == "deployment" else _find_resource_type(root, word)
 
 
-def _find_noun(root: click.Group, word: str) -> str | None:
+def _find_resource_type(root: click.Group, word: str) -> str | None:
     """Return the name of the command group that `word` refers to, or None. The word may be a plural."""
     singular = word.removesuffix("s")
-    for name in (word, singular, _NOUNS.get(word), _NOUNS.get(singular)):
+    for name in (word, singular, _RESOURCE_ALIASES.get(word), _RESOURCE_ALIASES.get(singular)):
         if name is not None and isinstance(root.commands.get(name), click.Group):
             return name
     return None

@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from hivemind.client.models import Scalar
 
 # These patterns are not precompiled: compiling takes longer than a request, and most requests need none of them.
-_QUALIFIED = rf"^({'|'.join(NOUNS)})/([a-z0-9._-]+)%2F(?=[a-z0-9._-]+(/|$))"
-_CONTAINER = r"(/containers/|/health/container/)(?:([a-z0-9._-]+)%2F)?([^/]+)(/.*)?"
+_QUALIFIED_NAME = rf"^({'|'.join(NOUNS)})/([a-z0-9._-]+)%2F(?=[a-z0-9._-]+(/|$))"
+_CONTAINER_PATH = r"(/containers/|/health/container/)(?:([a-z0-9._-]+)%2F)?([^/]+)(/.*)?"
 _CONTAINER_ID = r".+\.\d+\.(?!\d{1,9}$)[0-9a-f]+"
 """Matches a full container ID, as opposed to a short name such as ``web-1``, which needs a namespace."""
-_WITH_NAMES = rf"({'|'.join(NOUNS)})(/.*)?|{'|'.join(OTHERS)}"
+_NAMESPACED_PATH = rf"({'|'.join(NOUNS)})(/.*)?|{'|'.join(OTHERS)}"
 
 USER_AGENT = "hivemind-client"
 """The client's User-Agent. Nodes give it a higher rate limit for reads and WebSockets."""
@@ -43,16 +43,16 @@ def address(server: str, path: str, params: Mapping[str, Scalar] = {}, namespace
         if value is not None
     }
     path, _, query = path.replace("#", "%23").partition("?")
-    container = re.fullmatch(_CONTAINER, path) if path.count("/") > 1 else None
+    container = re.fullmatch(_CONTAINER_PATH, path) if path.count("/") > 1 else None
     if container is not None and not re.fullmatch(_CONTAINER_ID, container[3]):
         path = f"{container[1]}{container[3]}{container[4] or ''}"
         if (given := container[2] or namespace) is not None:
             added.setdefault("namespace", given)
-    qualified = re.search(_QUALIFIED, path) if "%2F" in path else None
+    qualified = re.search(_QUALIFIED_NAME, path) if "%2F" in path else None
     if qualified is not None:
-        path = re.sub(_QUALIFIED, r"\1/", path, count=1)
+        path = re.sub(_QUALIFIED_NAME, r"\1/", path, count=1)
         added["namespace"] = qualified[2]
-    elif namespace is not None and re.fullmatch(_WITH_NAMES, path) and "namespace=" not in query:
+    elif namespace is not None and re.fullmatch(_NAMESPACED_PATH, path) and "namespace=" not in query:
         added.setdefault("namespace", namespace)
     query = "&".join(part for part in (query, urlencode(added, quote_via=quote)) if part)
     return f"{server}/api{path}?{query}" if query else f"{server}/api{path}"

@@ -70,11 +70,11 @@ def checked(answer: Answer) -> dict[str, Any]:
         text = f"the server responded with {answer.status_code} without JSON"
         raise ApiError(answer.status_code, "not_json", text, retry_after_s(answer), answer.headers) from error
     if not isinstance(content, dict) or not content.get("success"):
-        raise _problem(answer, content)
+        raise _make_api_error(answer, content)
     return content
 
 
-def _problem(answer: Answer, content: Any) -> ApiError:
+def _make_api_error(answer: Answer, content: Any) -> ApiError:
     problem = content.get("error") if isinstance(content, dict) else None
     if not isinstance(problem, dict):
         problem = {}

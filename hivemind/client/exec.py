@@ -24,7 +24,9 @@ from hivemind.client.trust import trusted, urls_for
 
 CONNECT_TIMEOUT_S = 10.0
 _BUSY_TIMEOUT_S = 60.0
-"""The longer connect timeout for a server that has just passed `_verify`, and is therefore known to be up."""
+"""The longer connect timeout for a server that has just passed `_verify_certificate`, and is therefore known to be
+up.
+"""
 _TOO_MANY_REQUESTS = 429
 _RETRY_FOR_S, _PAUSE_S = 10.0, 1.0
 """How long and how often to retry when rate limited. The total matches that of the client's other requests."""
@@ -55,7 +57,7 @@ class _Error(Struct, frozen=True):
     message: str = ""
 
 
-class _Refusal(Struct, frozen=True):
+class _ErrorResponse(Struct, frozen=True):
     error: _Error
 
 
@@ -129,7 +131,7 @@ async def open_exec(
     if size is not None:
         query |= {"tty": "true", "columns": str(size.columns), "rows": str(size.rows)}
     path = address("", f"/containers/{path_part(container_id)}/exec", query, namespace)
-    async with _opened(servers, credentials, path, ca) as session:
+    async with _open_session(servers, credentials, path, ca) as session:
         yield session
 
 
@@ -147,11 +149,11 @@ def open_port(
     The arguments and errors are those of `open_exec`.
     """
     path = f"/containers/{path_part(container_id)}/port-forward"
-    return _opened(servers, credentials, address("", path, {"port": str(port)}, namespace), ca)
+    return _open_session(servers, credentials, address("", path, {"port": str(port)}, namespace), ca)
 
 
 @asynccontextmanager
-async def _opened(
+async def _open_session(
     servers: Sequence[str], credentials: Credentials | None, path: str, ca: str | None
 ) -> AsyncIterator[ExecSession]:
     servers = urls_for(servers, ca)
@@ -162,18 +164,18 @@ async def _opened(
         async with AsyncExitStack() as stack:
             try:
                 if ca is not None:
-                    await _verify(server, ca)
-                socket = await stack.enter_async_context(_connected(server, path, credentials, ca))
+                    await _verify_certificate(server, ca)
+                socket = await stack.enter_async_context(_open_websocket(server, path, credentials, ca))
             except ConnectionRejected as rejected:
                 if rejected.status_code == _TOO_MANY_REQUESTS and trio.current_time() < give_up_at:
                     await trio.sleep(_PAUSE_S)
                     left.append(server)
                     continue
-                raise _refusal(rejected) from None
+                raise _make_api_error(rejected) from None
             except (OSError, HandshakeError, trio.BrokenResourceError, trio.TooSlowError) as error:
                 problem = (None if ca is None else untrusted(server, error)) or error
                 continue
-            _make_sends_harmless(socket)
+            _patch_websocket_send(socket)
             try:
                 yield ExecSession(socket)
             finally:
@@ -188,7 +190,7 @@ async def _opened(
     raise ServerUnreachable(f"none of the servers {', '.join(servers)} responds: {reason}")
 
 
-def _make_sends_harmless(socket: WebSocketConnection) -> None:
+def _patch_websocket_send(socket: WebSocketConnection) -> None:
     """Patch the socket's send method to work around two trio-websocket 0.12 bugs when a connection closes.
 
     First, the library replies to a Ping after sending its own Close frame. wsproto rejects that, and the reader task's
@@ -208,7 +210,7 @@ def _make_sends_harmless(socket: WebSocketConnection) -> None:
     socket._send = send  # type: ignore[method-assign]
 
 
-async def _verify(server: str, ca: str) -> None:
+async def _verify_certificate(server: str, ca: str) -> None:
     """Check the server's certificate with a separate TLS handshake.
 
     When trio-websocket's own handshake fails, it hides the reason and leaks the socket.
@@ -222,7 +224,7 @@ async def _verify(server: str, ca: str) -> None:
 
 
 @asynccontextmanager
-async def _connected(
+async def _open_websocket(
     server: str, path: str, credentials: Credentials | None, ca: str | None
 ) -> AsyncIterator[WebSocketConnection]:
     """Open the WebSocket. Raises HandshakeError, trio.TooSlowError."""
@@ -243,9 +245,9 @@ async def _connected(
     raise trio.TooSlowError("it has not responded in time")
 
 
-def _refusal(rejected: ConnectionRejected) -> ApiError:
+def _make_api_error(rejected: ConnectionRejected) -> ApiError:
     try:
-        error = msgspec.json.decode(rejected.body or b"", type=_Refusal).error
+        error = msgspec.json.decode(rejected.body or b"", type=_ErrorResponse).error
     except msgspec.MsgspecError:
         error = _Error(message=f"the server responded with {rejected.status_code}")
     return ApiError(rejected.status_code, error.code, error.message)

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 
 _NEXT_ADDRESS_S = 0.25
 """How long to try one of several addresses before moving on to the next (RFC 8305, section 5)."""
-_PIECE = 64 * 1024
-_VISIBLE = bytes(range(0x21, 0x7F))
+_CHUNK_BYTES = 64 * 1024
+_VISIBLE_ASCII = bytes(range(0x21, 0x7F))
 
 
 class Unconnected(OSError):
@@ -52,7 +52,7 @@ class HttpConnection:
             self._socket = connected
             connected.settimeout(timeout_s)
         elif parts.scheme == "unix":
-            self._socket = _connected_to_file(parts.path, timeout_s)
+            self._socket = _connect_unix_socket(parts.path, timeout_s)
         else:
             self._socket = connect_to(host, parts.port or (443 if parts.scheme == "https" else 80), timeout_s)
         if parts.scheme == "https":
@@ -62,7 +62,7 @@ class HttpConnection:
             except OSError as error:
                 self._socket.close()
                 raise Unconnected(str(error)) from error
-        self._answers = AnswerReader(partial(self._socket.recv, _PIECE))
+        self._answers = AnswerReader(partial(self._socket.recv, _CHUNK_BYTES))
 
     def send(
         self, method: str, url: str, headers: Mapping[str, str], content: bytes | None, timeout_s: float | None
@@ -70,7 +70,7 @@ class HttpConnection:
         """Send a request, and return the response's status and headers. Call `pieces` to read the body."""
         parts = urlsplit(url)
         # As httpx does, percent-encode raw characters that users typed into a path, but keep existing escapes.
-        target = quote(f"{parts.path}?{parts.query}" if parts.query else parts.path, safe=_VISIBLE)
+        target = quote(f"{parts.path}?{parts.query}" if parts.query else parts.path, safe=_VISIBLE_ASCII)
         sent = {"Host": self._host, "Accept": "*/*", **headers}
         if content is not None:
             sent["Content-Length"] = str(len(content))
@@ -122,7 +122,7 @@ def connect_to(host: str, port: int, timeout_s: float) -> socket.socket:
     raise Unconnected(f"all attempts to connect to {host}:{port} failed")
 
 
-def _connected_to_file(path: str, timeout_s: float) -> socket.socket:
+def _connect_unix_socket(path: str, timeout_s: float) -> socket.socket:
     if sys.platform == "win32":
         raise Unconnected(f"{path}: Python has no Unix sockets on Windows")
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)

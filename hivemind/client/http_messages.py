@@ -10,11 +10,11 @@ import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
 
-_LONGEST_HEAD = 100 * 1024
-_TOKEN = frozenset(b"!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ")
-_NOT_IN_VALUES = frozenset(b"\0\n\r\v\f")
+_MAX_HEAD_BYTES = 100 * 1024
+_TOKEN_BYTES = frozenset(b"!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ")
+_FORBIDDEN_VALUE_BYTES = frozenset(b"\0\n\r\v\f")
 _HEX_DIGITS = frozenset(b"0123456789abcdefABCDEF")
-_LONGEST_NUMBER = 20
+_MAX_LENGTH_DIGITS = 20
 _STATUS_LINE = re.compile(rb"HTTP/(\d\.\d) ([1-9]\d\d)(?: .*)?")
 _BLANKS = b" \t"
 _INCOMPLETE = "peer closed connection without sending complete message body"
@@ -36,7 +36,7 @@ def _make_error(reason: str, *, is_ours: bool = False) -> Exception:
 
 
 def _is_token(text: bytes) -> bool:
-    return bool(text) and _TOKEN.issuperset(text)
+    return bool(text) and _TOKEN_BYTES.issuperset(text)
 
 
 def format_head(method: str, target: str, headers: Mapping[str, str]) -> bytes:
@@ -56,7 +56,7 @@ def format_head(method: str, target: str, headers: Mapping[str, str]) -> bytes:
         name, value = key.encode("ascii"), text.encode("ascii")
         if not _is_token(name):
             raise _make_error(f"Illegal header name {name!r}", is_ours=True)
-        if value != value.strip(_BLANKS) or not _NOT_IN_VALUES.isdisjoint(value):
+        if value != value.strip(_BLANKS) or not _FORBIDDEN_VALUE_BYTES.isdisjoint(value):
             raise _make_error(f"Illegal header value {value!r}", is_ours=True)
         lines.append(name + b": " + value)
     return b"\r\n".join([*lines, b"", b""])
@@ -115,13 +115,13 @@ class AnswerReader:
             raise _make_error("illegal request line")
         line = self._read_line("Server disconnected without sending a response.")
         match = _STATUS_LINE.fullmatch(line)
-        if match is None or not _NOT_IN_VALUES.isdisjoint(line):
+        if match is None or not _FORBIDDEN_VALUE_BYTES.isdisjoint(line):
             raise _make_error(f"illegal status line: {line!r}")
         return match[1], int(match[2])
 
     def _read_fields(self, if_ended: str) -> list[tuple[str, str]]:
         lines: list[bytes] = []
-        room = _LONGEST_HEAD
+        room = _MAX_HEAD_BYTES
         while line := self._read_line(if_ended):
             if (room := room - len(line)) < 0:
                 raise _make_error("Receive buffer too long")
@@ -132,7 +132,7 @@ class AnswerReader:
         fields = []
         for line in lines:
             name, colon, value = line.partition(b":")
-            if not (colon and _is_token(name) and _NOT_IN_VALUES.isdisjoint(value)):
+            if not (colon and _is_token(name) and _FORBIDDEN_VALUE_BYTES.isdisjoint(value)):
                 raise _make_error(f"illegal header line: {line!r}")
             fields.append((name.lower().decode(), value.strip(_BLANKS).decode("latin-1")))
         return fields
@@ -142,7 +142,7 @@ class AnswerReader:
         while True:
             line = self._read_line(if_ended)
             digits = line.partition(b";")[0].rstrip(_BLANKS)
-            if not (0 < len(digits) <= _LONGEST_NUMBER and _HEX_DIGITS.issuperset(digits)):
+            if not (0 < len(digits) <= _MAX_LENGTH_DIGITS and _HEX_DIGITS.issuperset(digits)):
                 raise _make_error(f"illegal chunk header: {line!r}")
             if not (size := int(digits, 16)):
                 break
@@ -156,24 +156,24 @@ class AnswerReader:
         while left:
             if not self._has_data():
                 raise _make_error(if_ended or f"{_INCOMPLETE} (received {length - left} bytes, expected {length})")
-            piece = self._take(left)
+            piece = self._consume(left)
             left -= len(piece)
             yield piece
 
     def _read_rest(self) -> Iterator[bytes]:
         while self._has_data():
-            yield self._take(len(self._data))
+            yield self._consume(len(self._data))
 
     def _read_line(self, if_ended: str) -> bytes:
         """Return the next line without its line ending."""
         line = bytearray()
         while not line.endswith(b"\n"):
-            if len(line) > _LONGEST_HEAD:
+            if len(line) > _MAX_HEAD_BYTES:
                 raise _make_error("Receive buffer too long")
             if not self._has_data():
                 raise _make_error(if_ended)
             end = self._data.find(b"\n", self._position)
-            line += self._take(len(self._data) if end < 0 else end + 1 - self._position)
+            line += self._consume(len(self._data) if end < 0 else end + 1 - self._position)
         return bytes(line[:-1]).removesuffix(b"\r")
 
     def _has_data(self) -> bool:
@@ -182,7 +182,7 @@ class AnswerReader:
             self._data, self._position = self._receive(), 0
         return bool(self._data)
 
-    def _take(self, most: int) -> bytes:
+    def _consume(self, most: int) -> bytes:
         piece = self._data[self._position : self._position + most]
         self._position += len(piece)
         return piece
@@ -194,7 +194,7 @@ def _find_length(fields: list[tuple[str, str]]) -> int | None:
     if len(lengths) > 1:
         raise _make_error("conflicting Content-Length headers")
     for length in lengths:
-        if not (length.isascii() and length.isdecimal() and len(length) <= _LONGEST_NUMBER):
+        if not (length.isascii() and length.isdecimal() and len(length) <= _MAX_LENGTH_DIGITS):
             raise _make_error("bad Content-Length")
         return int(length)
     return None

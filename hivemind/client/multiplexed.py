@@ -14,7 +14,7 @@ from hivemind.client.errors import UnexpectedAnswer
 
 CONTENT_TYPE = "application/vnd.docker.multiplexed-stream"
 _HEADER = struct.Struct(">BxxxI")
-_NAMES = {1: "stdout", 2: "stderr", 4: "cursor"}
+_CHANNEL_NAMES = {1: "stdout", 2: "stderr", 4: "cursor"}
 
 Piece = tuple[str, bytes]
 """A chunk of output: the channel name, such as ``stdout`` or ``stderr``, and its bytes."""
@@ -39,7 +39,7 @@ class Demultiplexer:
             if len(buffer) < end:
                 break
             if size:
-                pieces.append((_NAMES.get(stream, "stdout"), buffer[start + _HEADER.size : end]))
+                pieces.append((_CHANNEL_NAMES.get(stream, "stdout"), buffer[start + _HEADER.size : end]))
             start = end
         self._buffer = buffer[start:]
         return pieces

@@ -32,13 +32,13 @@ _successors: dict[bytes, str] = {}
 
 This process no longer trusts the old CA.
 """
-_followers: list[Callable[[str, str], None]] = []
+_rotation_callbacks: list[Callable[[str, str], None]] = []
 
 
 def on_rotation(follow: Callable[[str, str], None]) -> None:
     """Register a callback for CA rotations. It is called with the pinned CA and its successor, both in PEM."""
-    if follow not in _followers:
-        _followers.append(follow)
+    if follow not in _rotation_callbacks:
+        _rotation_callbacks.append(follow)
 
 
 def find_newest(ca: str) -> str:
@@ -47,31 +47,31 @@ def find_newest(ca: str) -> str:
     return ca if successor is None else find_newest(successor)
 
 
-def _note_chain(tls: ssl.SSLSocket | ssl.SSLObject) -> None:
+def _detect_rotation(tls: ssl.SSLSocket | ssl.SSLObject) -> None:
     """Detect a CA rotation from a verified node's certificate chain, record it and notify the callbacks.
 
     After a rotation, the chain still contains the pinned CA but ends with the new CA.
     """
     context = tls.context
-    if not isinstance(context, _PinnedContext) or context.ca is None or len(chain := _chain(tls)) <= 2:
+    if not isinstance(context, _PinnedContext) or context.ca is None or len(chain := _get_chain(tls)) <= 2:
         return
     for pinned in context.get_ca_certs(binary_form=True):
         if pinned in chain[1:-1] and pinned != chain[-1] and pinned not in _successors:
             _successors[pinned] = successor = ssl.DER_cert_to_PEM_cert(chain[-1])
-            for follow in _followers:
+            for follow in _rotation_callbacks:
                 follow(context.ca, successor)
 
 
 class _PinnedSocket(ssl.SSLSocket):
     def do_handshake(self, block: bool = False) -> None:
         super().do_handshake(block)
-        _note_chain(self)
+        _detect_rotation(self)
 
 
 class _PinnedObject(ssl.SSLObject):
     def do_handshake(self) -> None:
         super().do_handshake()
-        _note_chain(self)
+        _detect_rotation(self)
 
 
 class _PinnedContext(ssl.SSLContext):
@@ -165,7 +165,7 @@ def _fetch_ca(servers: Sequence[str], expected: str) -> str:
     problems: list[ServerUnreachable] = []
     for server in servers:
         try:
-            offered = _list_offered(server)
+            offered = _list_offered_cas(server)
         except ServerUnreachable as error:
             problems.append(error)
             continue
@@ -183,10 +183,10 @@ def offered_ca(server: str) -> str | None:
     Returns None if the server does not use TLS, or has a different kind of certificate, as a reverse proxy does. Raises
     ServerUnreachable.
     """
-    return next(reversed(_list_offered(server)), None)
+    return next(reversed(_list_offered_cas(server)), None)
 
 
-def _list_offered(server: str) -> list[str]:
+def _list_offered_cas(server: str) -> list[str]:
     """Return the CA certificates (PEM) in a node's chain, unverified. The list is empty for other servers."""
     context = _PinnedContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -194,7 +194,7 @@ def _list_offered(server: str) -> list[str]:
         with _connect(secured(server)) as connection:
             try:
                 with context.wrap_socket(connection) as tls:
-                    chain = _chain(tls)
+                    chain = _get_chain(tls)
             except (ssl.SSLError, ConnectionError):
                 return []
     except (OSError, ValueError) as error:
@@ -242,7 +242,7 @@ def _connect(server: str) -> socket.socket:
     return connection
 
 
-def _chain(tls: Any) -> list[bytes]:
+def _get_chain(tls: Any) -> list[bytes]:
     """Return the server's certificate chain in DER. Before Python 3.13, this needs the private `_sslobj`."""
     if hasattr(tls, "get_unverified_chain"):
         return list(tls.get_unverified_chain())

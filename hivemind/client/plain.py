@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from hivemind.client.models import Scalar
 
 T = TypeVar("T")
-_GZIP = 31
+_GZIP_WBITS = 31
 """The zlib `wbits` value that selects the gzip format."""
 
 
@@ -82,11 +82,13 @@ class PlainClient(AsyncRequests):
     async def _send(
         self, server: str, method: str, url: str, content: bytes | None, headers: Mapping[str, str], timeout_s: float
     ) -> Answer:
-        with self._reported(server):
+        with self._translate_errors(server):
             connection = self._connect(server, min(timeout_s, CONNECT_TIMEOUT_S))
             status, found = connection.send(method, url, {"Accept-Encoding": "gzip", **headers}, content, timeout_s)
             body = b"".join(connection.pieces())
-        return _Answer(status, found, zlib.decompress(body, _GZIP) if found.get("Content-Encoding") == "gzip" else body)
+        return _HttpResponse(
+            status, found, zlib.decompress(body, _GZIP_WBITS) if found.get("Content-Encoding") == "gzip" else body
+        )
 
     async def _pause(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
@@ -97,17 +99,17 @@ class PlainClient(AsyncRequests):
     ) -> AsyncIterator[tuple[Mapping[str, str], AsyncPieces]]:
         server = self._servers.current
         url = address(server, path, params, self.namespace)
-        with self._reported(server):
+        with self._translate_errors(server):
             connection = self._connect(server)
             status, found = connection.send("GET", url, {**self._headers(), **headers}, None, None)
             refusal = b"".join(connection.pieces()) if status >= 400 else None
         if refusal is not None:
-            checked(_Answer(status, found, refusal))
+            checked(_HttpResponse(status, found, refusal))
 
         async def pieces() -> AsyncGenerator[bytes, None]:
             read = connection.pieces()
             while True:
-                with self._reported(server):
+                with self._translate_errors(server):
                     piece = next(read, None)
                 if piece is None:
                     return
@@ -138,7 +140,7 @@ class PlainClient(AsyncRequests):
         self._connection = None
 
     @contextmanager
-    def _reported(self, server: str) -> Iterator[None]:
+    def _translate_errors(self, server: str) -> Iterator[None]:
         """Translate connection errors in the block to ServerUnreachable, and close the connection."""
         try:
             yield
@@ -152,7 +154,7 @@ class PlainClient(AsyncRequests):
             raise ServerUnreachable(f"{server}: {reason}", refused=isinstance(error, Unconnected)) from error
 
 
-class _Answer(Struct, frozen=True):
+class _HttpResponse(Struct, frozen=True):
     """A fully read HTTP response, with the same interface as httpx's."""
 
     status_code: int

@@ -29,11 +29,11 @@ from api.interfaces.cloud_instance import (
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import images, rehearsal
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
-from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, Order
-from hivemind.cloud.requests import Api, Authorise, Fault
+from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest
+from hivemind.cloud.requests import Authorise, Fault, ProviderHttpClient
 
 _VERSION = "2016-11-15"
-_DEBIAN = "136693071363"
+_DEBIAN_OWNER_ID = "136693071363"
 """The account that publishes Debian's images."""
 _STATES: Mapping[str, InstanceState] = {
     "pending": "pending",
@@ -44,12 +44,12 @@ _STATES: Mapping[str, InstanceState] = {
 }
 _THROTTLED = re.compile(r"RequestLimitExceeded|.*Throttl.*|SlowDown|.*RateExceeded")
 _MISSING = re.compile(r".*\.(NotFound|Unknown)")
-_FULL = re.compile(r"Insufficient\w+")
+_OUT_OF_CAPACITY = re.compile(r"Insufficient\w+")
 """Matches AWS's out-of-capacity errors, which have status 500.
 
 Another zone or instance type may be available.
 """
-_SIGNED = re.compile(r"host|content-type|x-amz-")
+_SIGNED_HEADERS = re.compile(r"host|content-type|x-amz-")
 _ARCHITECTURES = {"x86_64": "amd64", "arm64": "arm64"}
 
 
@@ -76,7 +76,7 @@ def read_key(text: str) -> AwsKey:
     return AwsKey(*parts)
 
 
-def signing(region: str, key: Callable[[], Awaitable[AwsKey]], service: str = "ec2") -> Authorise:
+def make_signer(region: str, key: Callable[[], Awaitable[AwsKey]], service: str = "ec2") -> Authorise:
     """Return a function that signs requests with SigV4, calling `key` each time to get the current key."""
 
     async def sign(request: httpx2.Request) -> None:
@@ -96,15 +96,15 @@ def _signature(service: str, region: str, key: AwsKey, request: httpx2.Request) 
         request.method,
         str(request.url),
         data=request.content,
-        headers={name: value for name, value in request.headers.items() if _SIGNED.match(name)},
+        headers={name: value for name, value in request.headers.items() if _SIGNED_HEADERS.match(name)},
     )
     SigV4Auth(Credentials(key.key_id, key.secret, key.token or None), service, region).add_auth(signed)
     return dict(signed.headers.items())
 
 
-def fault(answer: httpx2.Response) -> Fault:
+def parse_fault(answer: httpx2.Response) -> Fault:
     try:
-        error = _xml(answer.content).find(".//Error")
+        error = _parse_xml(answer.content).find(".//Error")
     except ElementTree.ParseError:
         error = None
     if error is None:
@@ -114,7 +114,7 @@ def fault(answer: httpx2.Response) -> Fault:
         f"{code}: {_text(error, 'Message')}",
         throttled=_THROTTLED.fullmatch(code) is not None,
         missing=_MISSING.fullmatch(code) is not None,
-        refused=_FULL.fullmatch(code) is not None,
+        refused=_OUT_OF_CAPACITY.fullmatch(code) is not None,
     )
 
 
@@ -127,7 +127,7 @@ def endpoint(provider: CloudProvider, service: str, region: str) -> str:
 class Ec2:
     """The EC2 implementation of `Driver` and `AddressDriver`."""
 
-    def __init__(self, provider: CloudProvider, api: Api) -> None:
+    def __init__(self, provider: CloudProvider, api: ProviderHttpClient) -> None:
         self._region = provider.region
         self._url = endpoint(provider, "ec2", provider.region)
         self._api = api
@@ -139,31 +139,33 @@ class Ec2:
         filters = {"instance-state-name": [*_STATES]}
         if operation:
             filters[f"tag:{OPERATION_TAG}"] = [operation]
-        pages = await self._pages("DescribeInstances", {"MaxResults": "1000", **_filters(filters)})
-        return [self._instance(item) for page in pages for item in page.iterfind(".//instancesSet/item")]
+        pages = await self._fetch_pages("DescribeInstances", {"MaxResults": "1000", **_filters(filters)})
+        return [self._parse_instance(item) for page in pages for item in page.iterfind(".//instancesSet/item")]
 
-    async def create(self, order: Order) -> Instance:
-        answer = await self._ask("RunInstances", await self._asked(order, await self._find_image(order)), repeat=False)
-        return self._instance(_first(answer, ".//instancesSet/item"))
+    async def create(self, order: InstanceRequest) -> Instance:
+        answer = await self._ask(
+            "RunInstances", await self._make_run_parameters(order, await self._find_image(order)), repeat=False
+        )
+        return self._parse_instance(_first(answer, ".//instancesSet/item"))
 
-    async def rehearse(self, order: Order) -> None:
+    async def perform_dry_run(self, order: InstanceRequest) -> None:
         """Check that a machine could be created, without creating it.
 
         AWS's own dry run checks only permissions, so this also looks up the resources that `order` names.
         """
         image = await self._find_image(order)
         of_image = _ARCHITECTURES.get(_text(image, "architecture"), "")
-        rehearsal.check_processor(order, of_image=of_image, of_type=(await self._find_type(order)).architecture)
+        rehearsal.check_architecture(order, of_image=of_image, of_type=(await self._find_type(order)).architecture)
         rehearsal.check_disk(order, image_gb=_list_disks(image).get(_text(image, "rootDeviceName"), 0))
         for key in order.ssh_keys:
-            with rehearsal.looking_up("AWS", "ssh_keys", key):
+            with rehearsal.report_missing_field("AWS", "ssh_keys", key):
                 await self._ask("DescribeKeyPairs", {"KeyName.1": key})
         for group in order.firewalls:
-            with rehearsal.looking_up("AWS", "firewalls", group):
+            with rehearsal.report_missing_field("AWS", "firewalls", group):
                 await self._ask("DescribeSecurityGroups", {"GroupId.1": group})
         await self._check_zone(order)
         try:
-            await self._ask("RunInstances", {**await self._asked(order, image), "DryRun": "true"})
+            await self._ask("RunInstances", {**await self._make_run_parameters(order, image), "DryRun": "true"})
         except CloudRefusal as error:
             if "DryRunOperation" not in str(error):
                 raise
@@ -178,8 +180,8 @@ class Ec2:
         await self._ask("StopInstances", {"InstanceId.1": instance.id})
 
     async def types(self) -> list[InstanceType]:
-        pages = await self._pages("DescribeInstanceTypes", {"MaxResults": "100"})
-        return [_type(item) for page in pages for item in page.iterfind(".//instanceTypeSet/item")]
+        pages = await self._fetch_pages("DescribeInstanceTypes", {"MaxResults": "100"})
+        return [_parse_instance_type(item) for page in pages for item in page.iterfind(".//instanceTypeSet/item")]
 
     async def ssh_keys(self) -> list[SshKey]:
         answer = await self._ask("DescribeKeyPairs", {})
@@ -189,7 +191,7 @@ class Ec2:
         ]
 
     async def networks(self) -> list[CloudNetwork]:
-        pages = await self._pages("DescribeSubnets", {})
+        pages = await self._fetch_pages("DescribeSubnets", {})
         return [
             CloudNetwork(
                 id=_text(subnet, "subnetId"),
@@ -217,7 +219,7 @@ class Ec2:
             for item in answer.iterfind(".//addressesSet/item")
         }
         asked = {"MaxResults": "1000", **_filters({"instance-state-name": [*_STATES]})}
-        pages = await self._pages("DescribeInstances", asked)
+        pages = await self._fetch_pages("DescribeInstances", asked)
         return [_make_host(item, address, elastic) for page in pages for item in page.iterfind(".//instancesSet/item")]
 
     async def assign_address(self, address: ProviderAddress, host: Host) -> None:
@@ -226,7 +228,7 @@ class Ec2:
 
     # -- requests
 
-    async def _asked(self, order: Order, image: Element) -> dict[str, str]:
+    async def _make_run_parameters(self, order: InstanceRequest, image: Element) -> dict[str, str]:
         if len(order.ssh_keys) > 1:
             raise CloudRefusal("ssh_keys: AWS takes one key for a machine")
         asked = {
@@ -238,7 +240,7 @@ class Ec2:
             "KeyName": next(iter(order.ssh_keys), ""),
             "Placement.AvailabilityZone": order.zone,
             f"IamInstanceProfile.{'Arn' if order.role.startswith('arn:') else 'Name'}": order.role,
-            "UserData": _pack(order.user_data),
+            "UserData": _encode_user_data(order.user_data),
             # With a hop limit of 1, containers cannot read the machine's role credentials and user data.
             "MetadataOptions.HttpTokens": "required",
             "MetadataOptions.HttpPutResponseHopLimit": "1",
@@ -270,19 +272,19 @@ class Ec2:
                 asked[f"TagSpecification.{i}.Tag.{j}.Value"] = value
         return {name: value for name, value in asked.items() if value}
 
-    async def _find_type(self, order: Order) -> InstanceType:
+    async def _find_type(self, order: InstanceRequest) -> InstanceType:
         answer = await self._ask("DescribeInstanceTypes", {"InstanceType.1": order.instance_type})
         unknown = f"instance_type: AWS has no {order.instance_type!r} in {self._region}"
-        return _type(_first(answer, ".//instanceTypeSet/item", unknown))
+        return _parse_instance_type(_first(answer, ".//instanceTypeSet/item", unknown))
 
-    async def _find_image(self, order: Order) -> Element:
+    async def _find_image(self, order: InstanceRequest) -> Element:
         """Return the requested image, or else the newest Debian image for the instance type's architecture."""
         if order.image:
             answer = await self._ask("DescribeImages", {"ImageId.1": order.image})
             return _first(answer, ".//imagesSet/item", f"image: AWS has no {order.image!r} in {self._region}")
         architecture = (await self._find_type(order)).architecture
         filters = {"name": [f"debian-*-{architecture}-*"], "state": ["available"]}
-        pages = await self._pages("DescribeImages", {"Owner.1": _DEBIAN, **_filters(filters)})
+        pages = await self._fetch_pages("DescribeImages", {"Owner.1": _DEBIAN_OWNER_ID, **_filters(filters)})
         offered = {_text(image, "name"): image for page in pages for image in page.iterfind(".//imagesSet/item")}
         # The groups are the Debian release, the build date and the build number.
         pattern = rf"debian-(\d+)-{architecture}-(\d+)-(\d+)"
@@ -306,18 +308,18 @@ class Ec2:
                 )
         return False
 
-    async def _check_zone(self, order: Order) -> None:
+    async def _check_zone(self, order: InstanceRequest) -> None:
         """Raise CloudRefusal unless the instance type is offered in the requested zone, or in the subnet's zone."""
         zone, field = order.zone, "zone"
         if order.network:
-            with rehearsal.looking_up("AWS", "network", order.network):
+            with rehearsal.report_missing_field("AWS", "network", order.network):
                 zone, field = _text(await self._find_subnet(order.network), "availabilityZone"), "network"
             if order.zone not in ("", zone):
                 raise CloudRefusal(f"zone: expected {zone!r}, where {order.network} is, got {order.zone!r}")
         if not zone:
             return
         asked = {"LocationType": "availability-zone", **_filters({"instance-type": [order.instance_type]})}
-        pages = await self._pages("DescribeInstanceTypeOfferings", asked)
+        pages = await self._fetch_pages("DescribeInstanceTypeOfferings", asked)
         zones = sorted(
             _text(item, "location") for page in pages for item in page.iterfind(".//instanceTypeOfferingSet/item")
         )
@@ -326,7 +328,7 @@ class Ec2:
                 f"{field}: {zone} has no {order.instance_type!r}; it is in: {', '.join(zones) or 'none'}"
             )
 
-    async def _pages(self, action: str, asked: Mapping[str, str]) -> list[Element]:
+    async def _fetch_pages(self, action: str, asked: Mapping[str, str]) -> list[Element]:
         pages: list[Element] = []
         token = ""
         while True:
@@ -339,9 +341,9 @@ class Ec2:
         form = str(httpx2.QueryParams({"Action": action, "Version": _VERSION, **asked}))
         headers = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
         answer = await self._api.ask("POST", self._url, content=form.encode(), headers=headers, repeat=repeat)
-        return _xml(answer.content)
+        return _parse_xml(answer.content)
 
-    def _instance(self, item: Element) -> Instance:
+    def _parse_instance(self, item: Element) -> Instance:
         tags = _tags(item)
         return Instance(
             id=_text(item, "instanceId"),
@@ -385,7 +387,7 @@ def _make_host(item: Element, address: ProviderAddress, elastic: Mapping[tuple[s
     )
 
 
-def _pack(user_data: str) -> str:
+def _encode_user_data(user_data: str) -> str:
     """Gzip and base64-encode user data. EC2 limits it to 16 KiB, and cloud-init can read gzip."""
     return base64.b64encode(gzip.compress(user_data.encode(), mtime=0)).decode() if user_data else ""
 
@@ -398,7 +400,7 @@ def _filters(filters: Mapping[str, list[str]]) -> dict[str, str]:
     return asked
 
 
-def _type(item: Element) -> InstanceType:
+def _parse_instance_type(item: Element) -> InstanceType:
     words = [word.text or "" for word in item.iterfind("processorInfo/supportedArchitectures/item")]
     return InstanceType(
         name=_text(item, "instanceType"),
@@ -422,7 +424,7 @@ def _tags(item: Element) -> dict[str, str]:
     return {_text(tag, "key"): _text(tag, "value") for tag in item.iterfind("tagSet/item")}
 
 
-def _xml(content: bytes) -> Element:
+def _parse_xml(content: bytes) -> Element:
     """Parse an XML response, dropping its namespaces, which only encode the API version."""
     return ElementTree.fromstring(re.sub(rb'\sxmlns="[^"]*"', b"", content))
 

@@ -13,7 +13,7 @@ import trio
 from msgspec import Struct, field
 
 from hivemind.cloud.prices import Price, Prices, add_price
-from hivemind.cloud.requests import Api, Fault, json_of
+from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
 
 _LINUX_ON_DEMAND = {
     "operatingSystem": "Linux",
@@ -71,8 +71,8 @@ def api_region(region: str) -> str:
     return "ap-south-1" if region.startswith("ap-") else "us-east-1"
 
 
-def fault(answer: httpx2.Response) -> Fault:
-    error = json_of(answer)
+def parse_fault(answer: httpx2.Response) -> Fault:
+    error = parse_json_object(answer)
     code = str(error.get("__type", "")).rpartition("#")[2]
     words = error.get("message") or error.get("Message") or ""
     return Fault(f"{code}: {words}" if code else answer.text, throttled=code == "ThrottlingException")
@@ -81,7 +81,7 @@ def fault(answer: httpx2.Response) -> Fault:
 class Ec2Prices:
     """Fetches the on-demand Linux prices of one EC2 region. `url` is the Price List API's endpoint."""
 
-    def __init__(self, region: str, url: str, api: Api) -> None:
+    def __init__(self, region: str, url: str, api: ProviderHttpClient) -> None:
         self._region = region
         self._url = url
         self._api = api
@@ -92,12 +92,12 @@ class Ec2Prices:
             filters = {**_LINUX_ON_DEMAND, "regionCode": self._region, "productFamily": family, "tenancy": tenancy}
             token: str | None = ""
             while token is not None:
-                answer = await self._ask(filters, {"NextToken": token} if token else {})
+                answer = await self._fetch_page(filters, {"NextToken": token} if token else {})
                 # Parse in a thread, because a page is several megabytes.
-                token = await trio.to_thread.run_sync(_read, answer, found) or None
+                token = await trio.to_thread.run_sync(_parse_price_page, answer, found) or None
         return found
 
-    async def _ask(self, filters: Mapping[str, str], more: Mapping[str, str]) -> bytes:
+    async def _fetch_page(self, filters: Mapping[str, str], more: Mapping[str, str]) -> bytes:
         asked = {
             "ServiceCode": "AmazonEC2",
             "FormatVersion": "aws_v1",
@@ -112,7 +112,7 @@ class Ec2Prices:
         return answer.content
 
 
-def _read(answer: bytes, found: dict[str, Price]) -> str | None:
+def _parse_price_page(answer: bytes, found: dict[str, Price]) -> str | None:
     """Parse one page, add its prices to `found`, and return the token of the next page."""
     page = msgspec.json.decode(answer, type=_Page)
     for text in page.price_list:

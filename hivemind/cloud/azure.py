@@ -24,11 +24,16 @@ from api.interfaces.cloud_instance import (
 )
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import images, rehearsal
-from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, Order, after_acceptance
-from hivemind.cloud.requests import Api, Fault, json_of
+from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, InstanceRequest, after_acceptance
+from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
 
 log = structlog.get_logger()
-_COMPUTE, _NETWORK, _SKUS, _GALLERIES = "2024-07-01", "2023-09-01", "2021-07-01", "2023-07-03"
+_COMPUTE_API_VERSION, _NETWORK_API_VERSION, _SKUS_API_VERSION, _GALLERIES_API_VERSION = (
+    "2024-07-01",
+    "2023-09-01",
+    "2021-07-01",
+    "2023-07-03",
+)
 _ID = re.compile(r"/subscriptions/.+", re.IGNORECASE)
 _NEEDS_READER = "Sizes and images need the role Reader in the subscription"
 _STATES: Mapping[str, InstanceState] = {
@@ -40,14 +45,14 @@ _STATES: Mapping[str, InstanceState] = {
     "PowerState/deallocated": "stopped",
 }
 _USER = "hivemind"
-_LOOK_S = 5.0
-_CREATED_WITHIN_S = 300.0
+_POLL_INTERVAL_S = 5.0
+_CREATE_TIMEOUT_S = 300.0
 
 
-def fault(answer: httpx2.Response) -> Fault:
-    error = json_of(answer).get("error") or {}
+def parse_fault(answer: httpx2.Response) -> Fault:
+    error = parse_json_object(answer).get("error") or {}
     if isinstance(error, str):
-        return Fault(f"{json_of(answer).get('error_description', '')} ({error})")
+        return Fault(f"{parse_json_object(answer).get('error_description', '')} ({error})")
     return Fault(f"{error.get('message', answer.text)} ({error.get('code', answer.status_code)})")
 
 
@@ -57,7 +62,9 @@ class Azure:
     `subscription` is a function that returns the subscription ID of the credentials.
     """
 
-    def __init__(self, provider: CloudProvider, api: Api, subscription: Callable[[], Awaitable[str]]) -> None:
+    def __init__(
+        self, provider: CloudProvider, api: ProviderHttpClient, subscription: Callable[[], Awaitable[str]]
+    ) -> None:
         self._provider = provider
         self._region = provider.region.lower()
         self._api = api
@@ -73,43 +80,45 @@ class Azure:
         compute, network = await self._group("Microsoft.Compute"), await self._group("Microsoft.Network")
         machines = [
             machine
-            for machine in await self._all(f"{compute}/virtualMachines", _COMPUTE)
+            for machine in await self._fetch_all(f"{compute}/virtualMachines", _COMPUTE_API_VERSION)
             if machine["location"].lower() == self._region
             and (not operation or (machine.get("tags") or {}).get(OPERATION_TAG) == operation)
         ]
         if not machines:
             return []
-        powers = await self._list_powers()
+        powers = await self._list_power_states()
         addresses = {
             address["id"].lower(): address["properties"].get("ipAddress", "")
-            for address in await self._all(f"{network}/publicIPAddresses", _NETWORK)
+            for address in await self._fetch_all(f"{network}/publicIPAddresses", _NETWORK_API_VERSION)
         }
         interfaces = {
             interface["id"].lower(): _first_address(interface, addresses)
-            for interface in await self._all(f"{network}/networkInterfaces", _NETWORK)
+            for interface in await self._fetch_all(f"{network}/networkInterfaces", _NETWORK_API_VERSION)
         }
-        return [self._instance(machine, powers, interfaces) for machine in machines]
+        return [self._parse_instance(machine, powers, interfaces) for machine in machines]
 
-    async def create(self, order: Order) -> Instance:
-        body = await self._body(order, await self._choose_image(order))
-        url = await self._machine(order.name)
+    async def create(self, order: InstanceRequest) -> Instance:
+        body = await self._make_create_body(order, await self._choose_image(order))
+        url = await self._make_machine_url(order.name)
         # Without this header, the PUT would update an existing machine of the same name.
         headers = {"If-None-Match": "*"}
         machine = await self._api.json(
-            "PUT", url, params={"api-version": _COMPUTE}, body=body, headers=headers, repeat=False
+            "PUT", url, params={"api-version": _COMPUTE_API_VERSION}, body=body, headers=headers, repeat=False
         )
-        deadline = trio.current_time() + _CREATED_WITHIN_S
+        deadline = trio.current_time() + _CREATE_TIMEOUT_S
         with after_acceptance():
             while machine["properties"]["provisioningState"] == "Creating" and trio.current_time() < deadline:
-                await trio.sleep(_LOOK_S)
-                machine = await self._api.json("GET", url, params={"api-version": _COMPUTE, "$expand": "instanceView"})
-        instance = self._instance(machine, {machine["id"].lower(): _power(machine)}, {})
+                await trio.sleep(_POLL_INTERVAL_S)
+                machine = await self._api.json(
+                    "GET", url, params={"api-version": _COMPUTE_API_VERSION, "$expand": "instanceView"}
+                )
+        instance = self._parse_instance(machine, {machine["id"].lower(): _get_power_state(machine)}, {})
         if machine["properties"]["provisioningState"] == "Failed":
             # Azure accepts a machine before it checks capacity, and keeps machines that failed.
-            raise BrokenMachine(f"Azure: {_failure(machine)}", instance)
+            raise BrokenMachine(f"Azure: {_describe_failure(machine)}", instance)
         return instance
 
-    async def rehearse(self, order: Order) -> None:
+    async def perform_dry_run(self, order: InstanceRequest) -> None:
         """Simulate a dry run by looking up the resources that `order` names. Azure has dry runs only for templates."""
         size = await self._find_size(order)
         zones = _list_zones(size)
@@ -118,27 +127,31 @@ class Azure:
                 f"zone: {order.zone} has no {order.instance_type!r}; it is in: {', '.join(zones) or 'no zone'}"
             )
         image = await self._choose_image(order, size)
-        await self._body(order, image)
+        await self._make_create_body(order, image)
         await self._check_image(order, image)
         if order.network:
-            await self._check_id("network", order.network, _NETWORK)
+            await self._check_id("network", order.network, _NETWORK_API_VERSION)
         for firewall in order.firewalls[:1]:
-            await self._check_id("firewalls", firewall, _NETWORK)
+            await self._check_id("firewalls", firewall, _NETWORK_API_VERSION)
 
     async def delete(self, instance: Instance) -> None:
         """Delete the machine.
 
         Its disk, network interface and public address go with it, through their `deleteOption`.
         """
-        await self._api.json("DELETE", await self._machine(instance.name), params={"api-version": _COMPUTE})
+        await self._api.json(
+            "DELETE", await self._make_machine_url(instance.name), params={"api-version": _COMPUTE_API_VERSION}
+        )
 
     async def start(self, instance: Instance) -> None:
-        await self._api.json("POST", f"{await self._machine(instance.name)}/start", params={"api-version": _COMPUTE})
+        await self._api.json(
+            "POST", f"{await self._make_machine_url(instance.name)}/start", params={"api-version": _COMPUTE_API_VERSION}
+        )
 
     async def stop(self, instance: Instance) -> None:
         """Deallocate the machine, because Azure charges for machines that are stopped but still allocated."""
-        url = f"{await self._machine(instance.name)}/deallocate"
-        await self._api.json("POST", url, params={"api-version": _COMPUTE})
+        url = f"{await self._make_machine_url(instance.name)}/deallocate"
+        await self._api.json("POST", url, params={"api-version": _COMPUTE_API_VERSION})
 
     async def types(self) -> list[InstanceType]:
         found = []
@@ -156,7 +169,7 @@ class Azure:
 
     async def ssh_keys(self) -> list[SshKey]:
         path = f"{await self._group('Microsoft.Compute')}/sshPublicKeys"
-        return [SshKey(id=key["name"], name=key["name"]) for key in await self._all(path, _COMPUTE)]
+        return [SshKey(id=key["name"], name=key["name"]) for key in await self._fetch_all(path, _COMPUTE_API_VERSION)]
 
     async def networks(self) -> list[CloudNetwork]:
         path = f"{await self._group('Microsoft.Network')}/virtualNetworks"
@@ -166,28 +179,28 @@ class Azure:
                 name=f"{network['name']}/{subnet['name']}",
                 range=subnet["properties"].get("addressPrefix", ""),
             )
-            for network in await self._all(path, _NETWORK)
+            for network in await self._fetch_all(path, _NETWORK_API_VERSION)
             if network["location"].lower() == self._region
             for subnet in network["properties"].get("subnets") or ()
         ]
 
     # -- requests
 
-    async def _own_subscription(self) -> str:
+    async def _resolve_subscription(self) -> str:
         """Return the subscription ID: from `project` if that is ``SUBSCRIPTION/GROUP``, else from the credentials."""
         return self._provider.project.rpartition("/")[0] or await self._subscription()
 
     async def _group(self, kind: str = "") -> str:
         """Return the API path of the resource group, or of its resources of `kind`, such as ``Microsoft.Compute``."""
         group = self._provider.project.rpartition("/")[2]
-        path = f"/subscriptions/{await self._own_subscription()}/resourceGroups/{group}"
+        path = f"/subscriptions/{await self._resolve_subscription()}/resourceGroups/{group}"
         return f"{path}/providers/{kind}" if kind else path
 
-    async def _compute(self, path: str) -> str:
+    async def _make_compute_path(self, path: str) -> str:
         """Return the API path of a subscription-level compute resource, which is in no resource group."""
-        return f"/subscriptions/{await self._own_subscription()}/providers/Microsoft.Compute/{path}"
+        return f"/subscriptions/{await self._resolve_subscription()}/providers/Microsoft.Compute/{path}"
 
-    async def _machine(self, name: str) -> str:
+    async def _make_machine_url(self, name: str) -> str:
         return self._url(f"{await self._group('Microsoft.Compute')}/virtualMachines/{name}")
 
     def _url(self, path: str) -> str:
@@ -196,7 +209,7 @@ class Azure:
     async def _get(self, path: str, *, version: str) -> Any:
         return await self._api.json("GET", self._url(path), params={"api-version": version})
 
-    async def _all(self, path: str, version: str, **asked: str) -> list[Any]:
+    async def _fetch_all(self, path: str, version: str, **asked: str) -> list[Any]:
         found: list[Any] = []
         url, params = self._url(path), {"api-version": version, **asked}
         while url:
@@ -206,20 +219,24 @@ class Azure:
             url, params = page.get("nextLink") or "", {}
         return found
 
-    async def _list_powers(self) -> dict[str, InstanceState]:
+    async def _list_power_states(self) -> dict[str, InstanceState]:
         """Return the machines' power states by lower-case ID, or an empty mapping if permission is denied."""
         try:
-            machines = await self._all(await self._compute("virtualMachines"), _COMPUTE, statusOnly="true")
+            machines = await self._fetch_all(
+                await self._make_compute_path("virtualMachines"), _COMPUTE_API_VERSION, statusOnly="true"
+            )
         except CloudRefusal as error:
             # A role on the resource group alone must be enough to find and delete its machines.
             log.warning("cloud_states_unknown", provider=self._provider.name, reason=str(error))
             return {}
-        return {machine["id"].lower(): _power(machine) for machine in machines}
+        return {machine["id"].lower(): _get_power_state(machine) for machine in machines}
 
     async def _list_sizes(self) -> list[Any]:
         """Return the VM sizes that the subscription may use in the region. Raises CloudRefusal if Azure lists none."""
         try:
-            skus = await self._all(await self._compute("skus"), _SKUS, **{"$filter": f"location eq '{self._region}'"})
+            skus = await self._fetch_all(
+                await self._make_compute_path("skus"), _SKUS_API_VERSION, **{"$filter": f"location eq '{self._region}'"}
+            )
         except CloudRefusal as error:
             raise CloudRefusal(f"{error}. {_NEEDS_READER}") from error
         if not skus:
@@ -231,7 +248,7 @@ class Azure:
             and all(limit.get("type") != "Location" for limit in sku.get("restrictions") or ())
         ]
 
-    async def _find_size(self, order: Order) -> Any:
+    async def _find_size(self, order: InstanceRequest) -> Any:
         for size in await self._list_sizes():
             if size["name"].lower() == order.instance_type.lower():
                 return size
@@ -239,29 +256,31 @@ class Azure:
 
     async def _list_marketplace(self, publisher: str, path: str) -> list[str]:
         """Return the names of a publisher's offers, of an offer's SKUs, or of a SKU's versions."""
-        whole = await self._compute(f"locations/{self._region}/publishers/{publisher}/artifacttypes/vmimage/{path}")
-        return [item["name"] for item in await self._get(whole, version=_COMPUTE)]
+        whole = await self._make_compute_path(
+            f"locations/{self._region}/publishers/{publisher}/artifacttypes/vmimage/{path}"
+        )
+        return [item["name"] for item in await self._get(whole, version=_COMPUTE_API_VERSION)]
 
     async def _check_id(self, field: str, resource_id: str, version: str) -> None:
         if _ID.fullmatch(resource_id) is None:
             raise CloudRefusal(f"{field}: expected an id that begins with /subscriptions/, got {resource_id!r}")
-        with rehearsal.looking_up("Azure", field, resource_id):
+        with rehearsal.report_missing_field("Azure", field, resource_id):
             await self._get(resource_id, version=version)
 
-    async def _check_image(self, order: Order, image: Mapping[str, str]) -> None:
+    async def _check_image(self, order: InstanceRequest, image: Mapping[str, str]) -> None:
         """Raise CloudRefusal if the image does not exist. Images in community and shared galleries are not checked."""
         if "id" not in image:
             name = ":".join(image.values())
-            with rehearsal.looking_up("Azure", "image", name):
+            with rehearsal.report_missing_field("Azure", "image", name):
                 path = f"offers/{image['offer']}/skus/{image['sku']}/versions"
                 versions = await self._list_marketplace(image["publisher"], path)
             if not versions or image["version"] not in ("latest", *versions):
                 raise CloudRefusal(f"image: Azure has no {name!r}")
         elif _ID.fullmatch(order.image):
-            version = _GALLERIES if "/galleries/" in order.image.lower() else _COMPUTE
+            version = _GALLERIES_API_VERSION if "/galleries/" in order.image.lower() else _COMPUTE_API_VERSION
             await self._check_id("image", order.image.removesuffix("/versions/latest"), version)
 
-    async def _body(self, order: Order, image: Mapping[str, str]) -> dict[str, Any]:
+    async def _make_create_body(self, order: InstanceRequest, image: Mapping[str, str]) -> dict[str, Any]:
         network = order.network
         if not network:
             networks = await self.networks()
@@ -311,7 +330,7 @@ class Azure:
             body["identity"] = {"type": "UserAssigned", "userAssignedIdentities": {order.role: {}}}
         return {**body, "zones": [order.zone]} if order.zone else body
 
-    async def _choose_image(self, order: Order, size: Mapping[str, Any] | None = None) -> dict[str, str]:
+    async def _choose_image(self, order: InstanceRequest, size: Mapping[str, Any] | None = None) -> dict[str, str]:
         """Return the image reference for the requested image, or else for the newest Debian.
 
         `size` is the requested VM size, if the caller has already fetched it.
@@ -327,7 +346,7 @@ class Azure:
             raise CloudRefusal(f"image: expected PUBLISHER:OFFER:SKU:VERSION or an id, got {order.image!r}")
         return dict(zip(("publisher", "offer", "sku", "version"), parts, strict=True))
 
-    async def _find_debian(self, order: Order, size: Mapping[str, Any]) -> list[str]:
+    async def _find_debian(self, order: InstanceRequest, size: Mapping[str, Any]) -> list[str]:
         """Return the publisher, offer, SKU and version of the newest Debian image that the VM size can boot."""
         able = _read_capabilities(size)
         if able.get("CpuArchitectureType") == "Arm64":
@@ -340,7 +359,7 @@ class Azure:
                 return ["Debian", offer, sku, "latest"]
         raise images.make_no_debian_error("Azure", order.instance_type)
 
-    async def _public_keys(self, order: Order) -> list[dict[str, str]]:
+    async def _public_keys(self, order: InstanceRequest) -> list[dict[str, str]]:
         """Return the SSH public keys for a new machine.
 
         Azure requires a key. If none is requested, this generates one and discards its private half.
@@ -350,13 +369,13 @@ class Azure:
             key = name
             if " " not in name:
                 path = f"{await self._group('Microsoft.Compute')}/sshPublicKeys/{name}"
-                with rehearsal.looking_up("Azure", "ssh_keys", name):
-                    key = (await self._get(path, version=_COMPUTE))["properties"]["publicKey"]
+                with rehearsal.report_missing_field("Azure", "ssh_keys", name):
+                    key = (await self._get(path, version=_COMPUTE_API_VERSION))["properties"]["publicKey"]
             keys.append(key)
-        keys = keys or [await trio.to_thread.run_sync(_key_without_owner)]
+        keys = keys or [await trio.to_thread.run_sync(_generate_throwaway_key)]
         return [{"path": f"/home/{_USER}/.ssh/authorized_keys", "keyData": key.strip()} for key in keys]
 
-    def _instance(
+    def _parse_instance(
         self,
         machine: Mapping[str, Any],
         powers: Mapping[str, InstanceState],
@@ -398,11 +417,11 @@ def _statuses(machine: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     return (machine["properties"].get("instanceView") or {}).get("statuses") or []
 
 
-def _power(machine: Mapping[str, Any]) -> InstanceState:
+def _get_power_state(machine: Mapping[str, Any]) -> InstanceState:
     return next((_STATES[status["code"]] for status in _statuses(machine) if status["code"] in _STATES), "unknown")
 
 
-def _failure(machine: Mapping[str, Any]) -> str:
+def _describe_failure(machine: Mapping[str, Any]) -> str:
     """Return Azure's error message for a failed machine, with its code, such as ``AllocationFailed``."""
     failed = (status for status in _statuses(machine) if status["code"].startswith("ProvisioningState/failed"))
     words = (f"{status.get('message', '')} ({status['code'].rpartition('/')[2]})" for status in failed)
@@ -417,7 +436,7 @@ def _first_address(interface: Mapping[str, Any], addresses: Mapping[str, str]) -
     return place.get("privateIPAddress", ""), addresses.get(public, "")
 
 
-def _key_without_owner() -> str:
+def _generate_throwaway_key() -> str:
     from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key
     from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 

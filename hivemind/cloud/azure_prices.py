@@ -13,9 +13,9 @@ import trio
 from msgspec import Struct
 
 from hivemind.cloud.prices import Price, Prices, add_price
-from hivemind.cloud.requests import Api, Fault, json_of
+from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
 
-_OTHERS = re.compile(r"Windows|Cloud ?Services| Spot$| Low Priority$", re.IGNORECASE)
+_EXCLUDED_PRODUCTS = re.compile(r"Windows|Cloud ?Services| Spot$| Low Priority$", re.IGNORECASE)
 """Matches prices that are not for on-demand Linux machines. Only the product and SKU names reveal this."""
 
 
@@ -35,15 +35,15 @@ class _Page(Struct, frozen=True, rename="pascal"):
     next_page_link: str | None = None
 
 
-def fault(answer: httpx2.Response) -> Fault:
-    error = json_of(answer).get("Error") or {}
+def parse_fault(answer: httpx2.Response) -> Fault:
+    error = parse_json_object(answer).get("Error") or {}
     return Fault(str(error.get("Message", answer.text)))
 
 
 class AzurePrices:
     """Fetches the on-demand Linux prices of one Azure region. `url` is the Retail Prices API's endpoint."""
 
-    def __init__(self, region: str, url: str, api: Api) -> None:
+    def __init__(self, region: str, url: str, api: ProviderHttpClient) -> None:
         self._region = region
         self._url = url
         self._api = api
@@ -55,17 +55,17 @@ class AzurePrices:
         url: str | None = self._url
         while url:
             answer = await self._api.ask("GET", url, params=params)
-            url = await trio.to_thread.run_sync(_read, answer.content, found)
+            url = await trio.to_thread.run_sync(_parse_price_page, answer.content, found)
             # The next-page link already contains the query parameters.
             params = {}
         return found
 
 
-def _read(answer: bytes, found: dict[str, Price]) -> str | None:
+def _parse_price_page(answer: bytes, found: dict[str, Price]) -> str | None:
     """Parse one page, add its prices to `found`, and return the URL of the next page."""
     page = msgspec.json.decode(answer, type=_Page)
     for item in page.items:
-        is_other = _OTHERS.search(item.product_name) or _OTHERS.search(item.sku_name)
+        is_other = _EXCLUDED_PRODUCTS.search(item.product_name) or _EXCLUDED_PRODUCTS.search(item.sku_name)
         if item.arm_sku_name and item.unit_of_measure == "1 Hour" and not is_other:
             add_price(found, item.arm_sku_name.strip(), Price(item.retail_price, item.currency_code))
     return page.next_page_link

@@ -17,16 +17,16 @@ from msgspec import Struct
 from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus.encoding.timestamp import parse_deadline
 from hivemind.cloud.aws import AwsKey
-from hivemind.cloud.requests import Authorise, json_of
+from hivemind.cloud.requests import Authorise, parse_json_object
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 T = TypeVar("T")
-_EARLY_S = 300.0
+_RENEWAL_MARGIN_S = 300.0
 """How long before they expire credentials are renewed."""
 _METADATA_TIMEOUT_S = 3.0
 
 
-class Renewed(Generic[T]):
+class ExpiringCache(Generic[T]):
     """A cached value that is fetched again shortly before it expires. Call the instance to get the value.
 
     `fetch` returns the value and its lifetime in seconds.
@@ -42,11 +42,11 @@ class Renewed(Generic[T]):
         async with self._fetching:
             if self._value is None or trio.current_time() >= self._until:
                 self._value, lifetime_s = await self._fetch()
-                self._until = trio.current_time() + max(lifetime_s / 2, lifetime_s - _EARLY_S)
+                self._until = trio.current_time() + max(lifetime_s / 2, lifetime_s - _RENEWAL_MARGIN_S)
             return self._value
 
 
-def bearer(token: Callable[[], Awaitable[str]]) -> Authorise:
+def make_bearer_auth(token: Callable[[], Awaitable[str]]) -> Authorise:
     async def authorise(request: httpx2.Request) -> None:
         request.headers["Authorization"] = f"Bearer {await token()}"
 
@@ -84,7 +84,7 @@ async def google_token(client: httpx2.AsyncClient, key: GoogleKey) -> tuple[str,
     except (ValueError, TypeError, jwt.PyJWTError) as error:
         raise CloudRefusal(f"the secret's private_key is invalid: {error}") from error
     form = {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": signed}
-    return await _token(client, key.token_uri, form)
+    return await _fetch_token(client, key.token_uri, form)
 
 
 class AzureKey(Struct, frozen=True, kw_only=True):
@@ -104,15 +104,15 @@ async def azure_token(client: httpx2.AsyncClient, key: AzureKey, resource: str) 
         "client_secret": key.client_secret,
         "scope": f"{resource.rstrip('/')}/.default",
     }
-    return await _token(client, f"{key.authority.rstrip('/')}/{key.tenant}/oauth2/v2.0/token", form)
+    return await _fetch_token(client, f"{key.authority.rstrip('/')}/{key.tenant}/oauth2/v2.0/token", form)
 
 
-async def _token(client: httpx2.AsyncClient, url: str, form: Mapping[str, str]) -> tuple[str, float]:
+async def _fetch_token(client: httpx2.AsyncClient, url: str, form: Mapping[str, str]) -> tuple[str, float]:
     try:
         answer = await client.post(url, data=dict(form))
     except REQUEST_ERRORS as error:
         raise CloudAway(f"{url}: {describe_error(error)}", refused=True) from error
-    content = json_of(answer)
+    content = parse_json_object(answer)
     if answer.is_success and "access_token" in content:
         return str(content["access_token"]), float(content.get("expires_in", 3600))
     words = content.get("error_description") or content.get("error") or f"responded with {answer.status_code}"
@@ -130,11 +130,13 @@ class MachineRole:
 
     async def aws_key(self) -> tuple[AwsKey, float]:
         """Fetch the role's temporary AWS key with IMDSv2. Return the key and its lifetime in seconds."""
-        session = (await self._ask("PUT", "/latest/api/token", {"X-aws-ec2-metadata-token-ttl-seconds": "300"})).text
+        session = (
+            await self._request_metadata("PUT", "/latest/api/token", {"X-aws-ec2-metadata-token-ttl-seconds": "300"})
+        ).text
         headers = {"X-aws-ec2-metadata-token": session}
         path = "/latest/meta-data/iam/security-credentials/"
-        role = (await self._ask("GET", path, headers)).text.strip().partition("\n")[0]
-        found = self._json(await self._ask("GET", path + role, headers))
+        role = (await self._request_metadata("GET", path, headers)).text.strip().partition("\n")[0]
+        found = self._json(await self._request_metadata("GET", path + role, headers))
         lifetime_s = parse_deadline(found["Expiration"]) - time.time()
         return AwsKey(found["AccessKeyId"], found["SecretAccessKey"], found["Token"]), lifetime_s
 
@@ -147,21 +149,23 @@ class MachineRole:
 
     async def azure_token(self, resource: str) -> tuple[str, float]:
         params = {"api-version": "2018-02-01", "resource": resource}
-        found = self._json(await self._ask("GET", "/metadata/identity/oauth2/token", {"Metadata": "true"}, params))
+        found = self._json(
+            await self._request_metadata("GET", "/metadata/identity/oauth2/token", {"Metadata": "true"}, params)
+        )
         return found["access_token"], float(found["expires_in"])
 
     async def azure_subscription(self) -> str:
         params = {"api-version": "2021-02-01"}
         return str(
-            self._json(await self._ask("GET", "/metadata/instance/compute", {"Metadata": "true"}, params))[
+            self._json(await self._request_metadata("GET", "/metadata/instance/compute", {"Metadata": "true"}, params))[
                 "subscriptionId"
             ]
         )
 
     async def _google(self, path: str) -> httpx2.Response:
-        return await self._ask("GET", f"/computeMetadata/v1/{path}", {"Metadata-Flavor": "Google"})
+        return await self._request_metadata("GET", f"/computeMetadata/v1/{path}", {"Metadata-Flavor": "Google"})
 
-    async def _ask(
+    async def _request_metadata(
         self, method: str, path: str, headers: Mapping[str, str], params: Mapping[str, str] | None = None
     ) -> httpx2.Response:
         try:

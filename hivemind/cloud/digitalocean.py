@@ -28,16 +28,16 @@ from api.interfaces.cloud_instance import (
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import images, rehearsal
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
-from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, Order
-from hivemind.cloud.requests import Api, Fault, json_of
+from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest
+from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
 
 log = structlog.get_logger()
 _STATES: Mapping[str, InstanceState] = {"new": "pending", "active": "running", "off": "stopped", "archive": "stopped"}
 _TAG = re.compile(r"[A-Za-z0-9:_-]{1,255}")
 
 
-def fault(answer: httpx2.Response) -> Fault:
-    error = json_of(answer)
+def parse_fault(answer: httpx2.Response) -> Fault:
+    error = parse_json_object(answer)
     # The Unix time at which the oldest request of the last hour stops counting towards the rate limit.
     reset = answer.headers.get("ratelimit-reset", "")
     return Fault(
@@ -54,35 +54,35 @@ class DigitalOcean:
     DigitalOcean's tags are plain strings, so a tag with a value is stored as ``key:value``.
     """
 
-    def __init__(self, provider: CloudProvider, api: Api) -> None:
+    def __init__(self, provider: CloudProvider, api: ProviderHttpClient) -> None:
         self._region = provider.region
         self._url = (provider.endpoint or "https://api.digitalocean.com").rstrip("/") + "/v2"
         self._api = api
 
     async def check(self) -> None:
-        regions = [region["slug"] for region in await self._all("regions", "regions", {})]
+        regions = [region["slug"] for region in await self._fetch_all("regions", "regions", {})]
         if self._region not in regions:
             raise CloudRefusal(f"region: DigitalOcean has no {self._region!r}; there are: {', '.join(sorted(regions))}")
 
     async def instances(self, operation: str = "") -> list[Instance]:
         asked = {"tag_name": f"{OPERATION_TAG}:{operation}"} if operation else {}
-        found = await self._all("droplets", "droplets", asked)
+        found = await self._fetch_all("droplets", "droplets", asked)
         if not (operation and found):
             # GPU droplets need a separate request, which cannot filter by tag.
-            found += await self._all("droplets", "droplets", {"type": "gpus"})
-        droplets = map(_instance, found)
+            found += await self._fetch_all("droplets", "droplets", {"type": "gpus"})
+        droplets = map(_parse_instance, found)
         return [each for each in droplets if each.region == self._region and operation in ("", each.operation)]
 
-    async def create(self, order: Order) -> Instance:
-        body = self._body(order)
+    async def create(self, order: InstanceRequest) -> Instance:
+        body = self._make_create_body(order)
         image = order.image or (await self._find_image(order))["slug"]
         body["image"] = int(image) if image.isdecimal() else image
         answer = await self._api.json("POST", f"{self._url}/droplets", body=body, repeat=False)
-        return _instance(answer["droplet"])
+        return _parse_instance(answer["droplet"])
 
-    async def rehearse(self, order: Order) -> None:
-        self._body(order)
-        sizes = [size for size in await self._all("sizes", "sizes", {}) if size["slug"] == order.instance_type]
+    async def perform_dry_run(self, order: InstanceRequest) -> None:
+        self._make_create_body(order)
+        sizes = [size for size in await self._fetch_all("sizes", "sizes", {}) if size["slug"] == order.instance_type]
         rehearsal.check(
             "DigitalOcean",
             self._region,
@@ -109,10 +109,10 @@ class DigitalOcean:
             log.info("cloud_tag_left", provider="DigitalOcean", operation=instance.operation, reason=str(error))
 
     async def start(self, instance: Instance) -> None:
-        await self._act(instance, "power_on")
+        await self._run_action(instance, "power_on")
 
     async def stop(self, instance: Instance) -> None:
-        await self._act(instance, "shutdown")
+        await self._run_action(instance, "shutdown")
 
     async def types(self) -> list[InstanceType]:
         return [
@@ -124,26 +124,26 @@ class DigitalOcean:
                 hourly_price=round(float(size["price_hourly"]), 5),
                 currency="USD",
             )
-            for size in await self._all("sizes", "sizes", {})
+            for size in await self._fetch_all("sizes", "sizes", {})
             if size["available"] and self._region in size["regions"]
         ]
 
     async def ssh_keys(self) -> list[SshKey]:
         return [
             SshKey(id=str(key["id"]), name=key["name"], fingerprint=key["fingerprint"])
-            for key in await self._all("account/keys", "ssh_keys", {})
+            for key in await self._fetch_all("account/keys", "ssh_keys", {})
         ]
 
     async def networks(self) -> list[CloudNetwork]:
         return [
             CloudNetwork(id=network["id"], name=network["name"], range=network["ip_range"])
-            for network in await self._all("vpcs", "vpcs", {})
+            for network in await self._fetch_all("vpcs", "vpcs", {})
             if network["region"] == self._region
         ]
 
     async def find_address(self, address: str) -> ProviderAddress:
         try:
-            answer = await self._api.json("GET", self._locate(address))
+            answer = await self._api.json("GET", self._make_address_url(address))
         except CloudMissing as error:
             raise CloudMissing(f"the team at DigitalOcean has no reserved IP {address}; reserve one first") from error
         found = answer["reserved_ipv6" if ":" in address else "reserved_ip"]
@@ -159,14 +159,14 @@ class DigitalOcean:
     async def list_hosts(self, address: ProviderAddress) -> list[Host]:
         path, key = ("reserved_ipv6", "reserved_ipv6s") if ":" in address.address else ("reserved_ips",) * 2
         reserved: dict[int, set[str]] = {}
-        for each in await self._all(path, key, {}):
+        for each in await self._fetch_all(path, key, {}):
             reserved.setdefault((each.get("droplet") or {}).get("id", 0), set()).add(_canonical(each["ip"]))
-        droplets = await self._all("droplets", "droplets", {})
-        droplets += await self._all("droplets", "droplets", {"type": "gpus"})
+        droplets = await self._fetch_all("droplets", "droplets", {})
+        droplets += await self._fetch_all("droplets", "droplets", {"type": "gpus"})
         return [_make_host(droplet, address, reserved.get(droplet["id"], set())) for droplet in droplets]
 
     async def assign_address(self, address: ProviderAddress, host: Host) -> None:
-        url = f"{self._locate(address.address)}/actions"
+        url = f"{self._make_address_url(address.address)}/actions"
         if ":" in address.address and address.host_id:
             # DigitalOcean guarantees one-step reassignment only for IPv4.
             await self._api.json("POST", url, body={"type": "unassign"})
@@ -174,15 +174,15 @@ class DigitalOcean:
                 await trio.sleep(1.0)
         await self._api.json("POST", url, body={"type": "assign", "droplet_id": int(host.id)})
 
-    def _locate(self, address: str) -> str:
+    def _make_address_url(self, address: str) -> str:
         return f"{self._url}/{'reserved_ipv6' if ':' in address else 'reserved_ips'}/{address}"
 
-    async def _find_image(self, order: Order) -> Any:
+    async def _find_image(self, order: InstanceRequest) -> Any:
         """Return the requested image, or else the region's newest Debian. All droplet types are x86-64."""
         if order.image:
-            with rehearsal.looking_up("DigitalOcean", "image", order.image):
+            with rehearsal.report_missing_field("DigitalOcean", "image", order.image):
                 return (await self._api.json("GET", f"{self._url}/images/{quote(order.image, safe='')}"))["image"]
-        found = await self._all("images", "images", {"type": "distribution"})
+        found = await self._fetch_all("images", "images", {"type": "distribution"})
         offered = {image["slug"] or "": image for image in found if self._is_offered(image)}
         pattern = r"debian-(\d+)-x64"
         slug = images.choose_newest(offered, pattern, provider="DigitalOcean", instance_type=order.instance_type)
@@ -191,10 +191,10 @@ class DigitalOcean:
     def _is_offered(self, image: Mapping[str, Any]) -> bool:
         return image["status"] == "available" and self._region in image["regions"]
 
-    async def _act(self, instance: Instance, kind: str) -> None:
+    async def _run_action(self, instance: Instance, kind: str) -> None:
         await self._api.json("POST", f"{self._url}/droplets/{instance.id}/actions", body={"type": kind})
 
-    async def _all(self, path: str, key: str, asked: Mapping[str, str]) -> list[Any]:
+    async def _fetch_all(self, path: str, key: str, asked: Mapping[str, str]) -> list[Any]:
         found: list[Any] = []
         page = 1
         while True:
@@ -205,7 +205,7 @@ class DigitalOcean:
                 return found
             page += 1
 
-    def _body(self, order: Order) -> dict[str, Any]:
+    def _make_create_body(self, order: InstanceRequest) -> dict[str, Any]:
         if order.zone:
             raise CloudRefusal("zone: expected none, because DigitalOcean's regions have no zones")
         own = {CLUSTER_TAG: order.cluster, OPERATION_TAG: order.operation}
@@ -256,7 +256,7 @@ def _make_host(droplet: Mapping[str, Any], address: ProviderAddress, reserved: C
     )
 
 
-def _instance(droplet: Mapping[str, Any]) -> Instance:
+def _parse_instance(droplet: Mapping[str, Any]) -> Instance:
     tags = dict(tag.partition(":")[::2] for tag in droplet.get("tags") or ())
     addresses = {each["type"]: each["ip_address"] for each in (droplet.get("networks") or {}).get("v4", ())}
     return Instance(

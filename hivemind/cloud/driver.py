@@ -26,7 +26,7 @@ OPERATION_TAG = "hivemind-operation"
 """The keys of the tags (or labels) that mark the machines created by a cluster."""
 
 
-class Order(Struct, frozen=True, kw_only=True):
+class InstanceRequest(Struct, frozen=True, kw_only=True):
     """A request to create a machine. Empty fields use the provider's defaults.
 
     Attributes:
@@ -92,14 +92,14 @@ class Driver(Protocol):
         """List the region's machines, or only those tagged with `operation`. Deleted machines are omitted."""
         ...
 
-    async def create(self, order: Order) -> Instance:
+    async def create(self, order: InstanceRequest) -> Instance:
         """Create a machine, and wait until the provider has created or rejected it, which may take minutes.
 
         Raises BrokenMachine if the machine was accepted but then failed.
         """
         ...
 
-    async def rehearse(self, order: Order) -> None:
+    async def perform_dry_run(self, order: InstanceRequest) -> None:
         """Do a dry run: raise an error unless everything that `order` names exists.
 
         Quotas and capacity are not checked.

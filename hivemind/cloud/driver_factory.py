@@ -19,16 +19,16 @@ from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import aws, aws_prices, azure, azure_prices, digitalocean, gcp, hetzner
 from hivemind.cloud.credentials import (
     AzureKey,
+    ExpiringCache,
     GoogleKey,
     MachineRole,
-    Renewed,
     azure_token,
-    bearer,
     google_token,
+    make_bearer_auth,
 )
 from hivemind.cloud.driver import Driver
 from hivemind.cloud.prices import Prices
-from hivemind.cloud.requests import Api, Authorise, Fault
+from hivemind.cloud.requests import Authorise, Fault, ProviderHttpClient
 
 _AUTHORITY = "https://login.microsoftonline.com"
 _MANAGEMENT = "https://management.azure.com"
@@ -53,32 +53,36 @@ class DriverFactory:
     ) -> tuple[Driver, Callable[[], Awaitable[Prices]] | None]:
         """Return the driver, and the function that fetches prices if its machine types include none."""
 
-        def api(name: str, authorise: Authorise, fault: Callable[[httpx2.Response], Fault]) -> Api:
-            return Api(name, client, authorise, fault, rng=self._rng)
+        def api(name: str, authorise: Authorise, fault: Callable[[httpx2.Response], Fault]) -> ProviderHttpClient:
+            return ProviderHttpClient(name, client, authorise, fault, rng=self._rng)
 
         match provider.provider_type:
             case "aws":
-                key = _constant(_aws_key(secret)) if secret else Renewed(self._open_machine_role().aws_key)
+                key = _constant(_aws_key(secret)) if secret else ExpiringCache(self._open_machine_role().aws_key)
                 region = aws_prices.api_region(provider.region)
-                priced = api("AWS", aws.signing(region, key, "pricing"), aws_prices.fault)
+                priced = api("AWS", aws.make_signer(region, key, "pricing"), aws_prices.parse_fault)
                 prices = aws_prices.Ec2Prices(provider.region, aws.endpoint(provider, "api.pricing", region), priced)
-                return aws.Ec2(provider, api("AWS", aws.signing(provider.region, key), aws.fault)), prices.fetch
+                return aws.Ec2(
+                    provider, api("AWS", aws.make_signer(provider.region, key), aws.parse_fault)
+                ), prices.fetch
             case "gcp":
                 token, project = self._log_in_to_google(secret, client)
-                return gcp.Gcp(provider, api("Google", bearer(token), gcp.fault), project), None
+                return gcp.Gcp(provider, api("Google", make_bearer_auth(token), gcp.parse_fault), project), None
             case "azure":
                 token, subscription = self._log_in_to_azure(provider, secret, client)
                 url = f"{(provider.endpoint or _AZURE_PRICES).rstrip('/')}/api/retail/prices"
-                public = api("Azure", _skip_authorization, azure_prices.fault)
+                public = api("Azure", _skip_authorization, azure_prices.parse_fault)
                 return (
-                    azure.Azure(provider, api("Azure", bearer(token), azure.fault), subscription),
+                    azure.Azure(provider, api("Azure", make_bearer_auth(token), azure.parse_fault), subscription),
                     azure_prices.AzurePrices(provider.region.lower(), url, public).fetch,
                 )
             case "hetzner":
-                return hetzner.Hetzner(provider, api("Hetzner", bearer(_parse_token(secret)), hetzner.fault)), None
+                return hetzner.Hetzner(
+                    provider, api("Hetzner", make_bearer_auth(_parse_token(secret)), hetzner.parse_fault)
+                ), None
             case "digitalocean":
-                login = bearer(_parse_token(secret))
-                return digitalocean.DigitalOcean(provider, api("DigitalOcean", login, digitalocean.fault)), None
+                login = make_bearer_auth(_parse_token(secret))
+                return digitalocean.DigitalOcean(provider, api("DigitalOcean", login, digitalocean.parse_fault)), None
 
     def _log_in_to_google(
         self, secret: str, client: httpx2.AsyncClient
@@ -86,12 +90,12 @@ class DriverFactory:
         """Return the functions that fetch the access token and the project."""
         if not secret:
             role = self._open_machine_role()
-            return Renewed(role.google_token), Renewed(lambda: _without_expiry(role.google_project()))
+            return ExpiringCache(role.google_token), ExpiringCache(lambda: _without_expiry(role.google_project()))
         try:
             key = msgspec.convert(_parse_object(secret), GoogleKey)
         except msgspec.ValidationError as error:
             raise CloudRefusal(f"secret: expected the JSON key of a service account: {error}") from error
-        return Renewed(lambda: google_token(client, key)), _constant(key.project_id)
+        return ExpiringCache(lambda: google_token(client, key)), _constant(key.project_id)
 
     def _log_in_to_azure(
         self, provider: CloudProvider, secret: str, client: httpx2.AsyncClient
@@ -100,8 +104,8 @@ class DriverFactory:
         if not secret:
             role = self._open_machine_role()
             return (
-                Renewed(lambda: role.azure_token(f"{_MANAGEMENT}/")),
-                Renewed(lambda: _without_expiry(role.azure_subscription())),
+                ExpiringCache(lambda: role.azure_token(f"{_MANAGEMENT}/")),
+                ExpiringCache(lambda: _without_expiry(role.azure_subscription())),
             )
         # As `az ad sp create-for-rbac` prints it, with and without --json-auth.
         fields = _parse_object(secret)
@@ -116,7 +120,7 @@ class DriverFactory:
         if not key.subscription and "/" not in provider.project:
             raise CloudRefusal("project: expected SUBSCRIPTION/GROUP, because the secret has no subscriptionId")
         resource = str(fields.get("resourceManagerEndpointUrl") or _MANAGEMENT)
-        return Renewed(lambda: azure_token(client, key, resource)), _constant(key.subscription)
+        return ExpiringCache(lambda: azure_token(client, key, resource)), _constant(key.subscription)
 
     def _open_machine_role(self) -> MachineRole:
         if self._metadata_url is None:

@@ -18,14 +18,14 @@ from api.interfaces.cloud_instance import CloudRefusal, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.addresses.driver import AddressDriver
 from hivemind.cloud.driver import Driver
-from hivemind.cloud.guarded import Guarded, GuardedAddresses
+from hivemind.cloud.guarded import ErrorTranslatingAddressDriver, ErrorTranslatingDriver
 from hivemind.cloud.prices import PriceList
 from hivemind.cloud.requests import TIMEOUT_S
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 from runtime.user_urls import UserUrls
 
 
-class _Made(Struct, frozen=True):
+class _CachedDriver(Struct, frozen=True):
     """A cached driver, with the provider settings and the secret from which it was built.
 
     `prices` is None if the driver's instance types already include prices, or if the provider publishes none.
@@ -39,7 +39,7 @@ class _Made(Struct, frozen=True):
 
 
 async def _fetch_prices(fetch: Callable[[], Awaitable[None]]) -> None:
-    with contained("a price list"):
+    with catch_and_report("a price list"):
         await fetch()
 
 
@@ -63,7 +63,7 @@ class Drivers:
         self._open = AsyncExitStack()
         self._client: httpx2.AsyncClient | None = None
         self._opening = trio.Lock()
-        self._made: dict[str, _Made] = {}
+        self._made: dict[str, _CachedDriver] = {}
         self._send_task, self._tasks = trio.open_memory_channel[Callable[[], Awaitable[None]]](float("inf"))
 
     async def run(self) -> None:
@@ -79,14 +79,14 @@ class Drivers:
 
     async def of(self, provider: CloudProvider) -> Driver:
         """Return the provider's driver. Raises CloudRefusal if the credentials cannot be read."""
-        return (await self._of(provider)).driver
+        return (await self._get_or_create(provider)).driver
 
     async def open_addresses(self, provider: CloudProvider) -> AddressDriver:
         """Return the provider's driver for floating addresses.
 
         Raises CloudRefusal if the credentials cannot be read, or if addresses cannot be moved at this provider.
         """
-        addresses = (await self._of(provider)).addresses
+        addresses = (await self._get_or_create(provider)).addresses
         if addresses is None:
             raise CloudRefusal(f"provider: the cluster cannot move addresses at {provider.provider_type}")
         return addresses
@@ -97,7 +97,7 @@ class Drivers:
         Args:
             patience_s: how long to wait for the price list.
         """
-        made = await self._of(provider)
+        made = await self._get_or_create(provider)
         if made.prices is None:
             return OfferedTypes(await made.driver.types())
         made.prices.refresh()
@@ -105,7 +105,7 @@ class Drivers:
         await made.prices.wait(patience_s)
         return made.prices.add_to(types)
 
-    async def _of(self, provider: CloudProvider) -> _Made:
+    async def _get_or_create(self, provider: CloudProvider) -> _CachedDriver:
         try:
             secret = self._secret(provider.secret) if provider.secret else b""
         except LookupError as error:
@@ -123,8 +123,10 @@ class Drivers:
         text = secret.decode("utf-8-sig", "replace").strip()
         driver, fetch = DriverFactory(self._open, self._metadata_url, self._rng).create(provider, text, self._client)
         prices = None if fetch is None else PriceList(provider.name, fetch, self._send_task.send_nowait)
-        addresses = GuardedAddresses(provider.name, driver) if isinstance(driver, AddressDriver) else None
-        made = self._made[provider.name] = _Made(provider, secret, Guarded(provider.name, driver), prices, addresses)
+        addresses = ErrorTranslatingAddressDriver(provider.name, driver) if isinstance(driver, AddressDriver) else None
+        made = self._made[provider.name] = _CachedDriver(
+            provider, secret, ErrorTranslatingDriver(provider.name, driver), prices, addresses
+        )
         if prices is not None:
             # Prefetch the prices, so that they are likely to be ready when requested.
             prices.refresh()

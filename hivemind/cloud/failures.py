@@ -12,16 +12,16 @@ from api.interfaces.cloud_instance import Instance
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_machine import CloudMachine, Joining, MachinePhase, MachineStage
-from consensus.queries.alerts import Problem, match_alerts
+from consensus.queries.alerts import Problem, reconcile_alerts
 from consensus.store.state import State
 
-PATIENCE_S = 30.0
+FAILURE_ALERT_DELAY_S = 30.0
 """How long a machine must have been failed before an alert is raised.
 
 A user who is waiting for the machine gets the error in the response and its record is removed at once, so no alert is
 needed.
 """
-DELETED_WITHIN_S = 1800.0
+DELETION_ALERT_DELAY_S = 1800.0
 """How long a deletion may take before an alert is raised. Providers take only minutes, as do most drains."""
 
 
@@ -33,14 +33,14 @@ def plan(state: State, wall_s: float) -> list[RaiseAlert | ResolveAlert]:
         for name, machine in state.cloud_machines.items()
         if (words := _describe_problem(machine, wall_s)) is not None
     }
-    return list(match_alerts(state, [kind], problems, wall_s))
+    return list(reconcile_alerts(state, [kind], problems, wall_s))
 
 
 def _describe_problem(machine: CloudMachine, wall_s: float) -> str | None:
     age_s = wall_s - machine.phase_since_s
-    if machine.phase is MachinePhase.FAILED and not machine.pool and age_s >= PATIENCE_S:
+    if machine.phase is MachinePhase.FAILED and not machine.pool and age_s >= FAILURE_ALERT_DELAY_S:
         return machine.message
-    if machine.phase is MachinePhase.DELETING and age_s >= DELETED_WITHIN_S:
+    if machine.phase is MachinePhase.DELETING and age_s >= DELETION_ALERT_DELAY_S:
         return (
             f"its deletion has not finished, so it is still billed: {machine.message or 'the provider still lists it'}"
         )

@@ -22,7 +22,7 @@ from api.interfaces.cloud_instance import (
     FoundInstances,
     Instance,
     OfferedTypes,
-    ProviderTrouble,
+    ProviderProblem,
     SshKey,
 )
 from consensus.model.address import FloatingAddress
@@ -30,8 +30,8 @@ from consensus.model.cloud_machine import CloudMachine, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.replica.state_machine import StateMachine
 from hivemind.cloud.drivers import Drivers
-from hivemind.cloud.machines import order_of
-from hivemind.cloud.prices import LONG_PATIENCE_S, PATIENCE_S
+from hivemind.cloud.machines import make_instance_request
+from hivemind.cloud.prices import PRICE_WAIT_S, REQUIRED_PRICE_WAIT_S
 from runtime.container_access import NodeUnreachable
 from runtime.peers.nodes import Nodes, Service
 from runtime.peers.responses import ErrorFamily
@@ -72,13 +72,15 @@ class _CheckAddress(Struct, frozen=True, tag=True):
     row: FloatingAddress
 
 
-_Question = _Check | _CheckAddress | _Instances | _Rehearse | _Power | _Types | _Offers
+_ProviderRequest = _Check | _CheckAddress | _Instances | _Rehearse | _Power | _Types | _Offers
 
 
 _ERRORS = ErrorFamily(
     CloudError, NodeUnreachable, {"missing": CloudMissing, "refusal": CloudRefusal, "away": CloudAway}
 )
-ASK: Service[_Question, Any] = Service("cloud.ask", cast("Any", _Question), object, 30.0, _ERRORS, envelope="content")
+ASK: Service[_ProviderRequest, Any] = Service(
+    "cloud.ask", cast("Any", _ProviderRequest), object, 30.0, _ERRORS, envelope="content"
+)
 """The peer service that forwards a provider request to the leader.
 
 Its timeout is longer than the drivers' own.
@@ -107,35 +109,35 @@ class CloudProviders:
         self._drivers = drivers
         self._leader = leader
         self._check_address = check_address
-        nodes.serve(ASK, self._found)
+        nodes.serve(ASK, self._handle_request)
 
     # -- called by this node's API
 
     async def check(self, provider: CloudProvider) -> None:
-        await self._ask(_Check(provider), None)
+        await self._call_leader(_Check(provider), None)
 
     async def check_address(self, row: FloatingAddress) -> None:
-        await self._ask(_CheckAddress(row), None)
+        await self._call_leader(_CheckAddress(row), None)
 
     async def instances(self, provider: str = "") -> FoundInstances:
-        return await self._ask(_Instances(provider), FoundInstances)
+        return await self._call_leader(_Instances(provider), FoundInstances)
 
-    async def rehearse(self, name: str, spec: MachineSpec) -> None:
-        await self._ask(_Rehearse(name, spec), None)
+    async def perform_dry_run(self, name: str, spec: MachineSpec) -> None:
+        await self._call_leader(_Rehearse(name, spec), None)
 
     async def change_power(self, provider: str, instance_id: str, change: Literal["start", "stop"]) -> None:
-        await self._ask(_Power(provider, instance_id, change), None)
+        await self._call_leader(_Power(provider, instance_id, change), None)
 
     async def types(self, provider: str, *, needs_prices: bool = False) -> OfferedTypes:
-        return await self._ask(_Types(provider, needs_prices), OfferedTypes)
+        return await self._call_leader(_Types(provider, needs_prices), OfferedTypes)
 
     async def ssh_keys(self, provider: str) -> list[SshKey]:
-        return await self._ask(_Offers(provider, "ssh_keys"), list[SshKey])
+        return await self._call_leader(_Offers(provider, "ssh_keys"), list[SshKey])
 
     async def networks(self, provider: str) -> list[CloudNetwork]:
-        return await self._ask(_Offers(provider, "networks"), list[CloudNetwork])
+        return await self._call_leader(_Offers(provider, "networks"), list[CloudNetwork])
 
-    async def _ask(self, question: _Question, kind: type[T] | None) -> T:
+    async def _call_leader(self, question: _ProviderRequest, kind: type[T] | None) -> T:
         """Send a request to the leader, and convert the result to `kind`. Raises CloudError or GatewayError."""
         leader = self._leader()
         if leader is None:
@@ -144,7 +146,7 @@ class CloudProviders:
 
     # -- on the leader
 
-    async def _found(self, question: _Question) -> Any:
+    async def _handle_request(self, question: _ProviderRequest) -> Any:
         match question:
             case _Check(provider):
                 return await (await self._drivers.of(provider)).check()
@@ -156,8 +158,8 @@ class CloudProviders:
                 provider = self._provider(spec.provider)
                 row = CloudMachine(name=name, spec=spec, operation=str(uuid4()), created_at_s=0.0)
                 cluster = self._fsm.state.cluster
-                order = order_of(row, provider, "" if cluster is None else cluster.id, "")
-                return await (await self._drivers.of(provider)).rehearse(order)
+                order = make_instance_request(row, provider, "" if cluster is None else cluster.id, "")
+                return await (await self._drivers.of(provider)).perform_dry_run(order)
             case _Power(name, instance_id, change):
                 driver = await self._drivers.of(self._provider(name))
                 instance = next((each for each in await driver.instances() if each.id == instance_id), None)
@@ -165,7 +167,7 @@ class CloudProviders:
                     raise CloudMissing(f"provider {name!r} has no instance {instance_id!r}")
                 return await (driver.start(instance) if change == "start" else driver.stop(instance))
             case _Types(name, needs_prices):
-                patience_s = LONG_PATIENCE_S if needs_prices else PATIENCE_S
+                patience_s = REQUIRED_PRICE_WAIT_S if needs_prices else PRICE_WAIT_S
                 return await self._drivers.types(self._provider(name), patience_s=patience_s)
             case _Offers(name, kind):
                 driver = await self._drivers.of(self._provider(name))
@@ -186,13 +188,13 @@ class CloudProviders:
         if name:
             return FoundInstances({name: await (await self._drivers.of(self._provider(name))).instances()}, [])
         found: dict[str, list[Instance]] = {}
-        troubles: list[ProviderTrouble] = []
+        troubles: list[ProviderProblem] = []
 
         async def look(provider: CloudProvider) -> None:
             try:
                 found[provider.name] = await (await self._drivers.of(provider)).instances()
             except CloudError as error:
-                troubles.append(ProviderTrouble(provider.name, str(error)))
+                troubles.append(ProviderProblem(provider.name, str(error)))
 
         async with trio.open_nursery() as nursery:
             for provider in self._fsm.state.cloud_providers.values():

@@ -25,10 +25,10 @@ from api.interfaces.cloud_instance import (
 )
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import images, rehearsal
-from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, Order, after_acceptance
-from hivemind.cloud.requests import Api, Fault, json_of
+from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest, after_acceptance
+from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
 
-_DEBIAN = "debian-cloud"
+_DEBIAN_PROJECT = "debian-cloud"
 """The project that publishes Debian's images."""
 _FAMILIES = {"amd64": r"debian-(\d+)", "arm64": r"debian-(\d+)-arm64"}
 _IMAGE = re.compile(r"(?:(?:.*/)?projects/(?P<project>[^/]+)/)?(?P<path>global/images/(?:family/)?[a-z0-9-]+)")
@@ -50,12 +50,12 @@ _USER = "hivemind"
 """The user for SSH logins, who may use sudo. Google's images do not allow root logins."""
 _ALL_SCOPES = "https://www.googleapis.com/auth/cloud-platform"
 """The broadest OAuth scope, so that only the service account's roles limit what it may do."""
-_LOOK_S = 2.0
-_CREATED_WITHIN_S = 300.0
+_POLL_INTERVAL_S = 2.0
+_CREATE_TIMEOUT_S = 300.0
 
 
-def fault(answer: httpx2.Response) -> Fault:
-    error = json_of(answer).get("error") or {}
+def parse_fault(answer: httpx2.Response) -> Fault:
+    error = parse_json_object(answer).get("error") or {}
     reasons = {each.get("reason", "") for each in error.get("errors", ())}
     throttled = bool(reasons & {"rateLimitExceeded", "userRateLimitExceeded"})
     return Fault(str(error.get("message", answer.text)), throttled=throttled)
@@ -67,7 +67,7 @@ class Gcp:
     `project` is a function that returns the project ID of the credentials.
     """
 
-    def __init__(self, provider: CloudProvider, api: Api, project: Callable[[], Awaitable[str]]) -> None:
+    def __init__(self, provider: CloudProvider, api: ProviderHttpClient, project: Callable[[], Awaitable[str]]) -> None:
         self._provider = provider
         self._region = provider.region
         self._api = api
@@ -79,15 +79,15 @@ class Gcp:
     async def instances(self, operation: str = "") -> list[Instance]:
         asked = {"filter": f'labels.{OPERATION_TAG}="{operation}"'} if operation else {}
         found = []
-        for page in await self._pages("aggregated/instances", asked):
+        for page in await self._fetch_pages("aggregated/instances", asked):
             for place, part in page.get("items", {}).items():
                 if place.removeprefix("zones/").rpartition("-")[0] == self._region:
-                    found += [self._instance(item) for item in part.get("instances", ())]
+                    found += [self._parse_instance(item) for item in part.get("instances", ())]
         return found
 
-    async def create(self, order: Order) -> Instance:
+    async def create(self, order: InstanceRequest) -> Instance:
         zone, kind = await self._choose_zone(order)
-        body = self._body(order, zone, order.image or await self._find_debian(order, kind))
+        body = self._make_create_body(order, zone, order.image or await self._find_debian(order, kind))
         path = f"zones/{zone}/instances"
         # The request ID makes the call idempotent.
         asked = {"requestId": str(UUID(order.operation))}
@@ -95,26 +95,26 @@ class Gcp:
         with after_acceptance():
             failure = await self._await_operation(operation, zone)
             if not failure:
-                return self._instance(await self._api.json("GET", await self._url(f"{path}/{order.name}")))
+                return self._parse_instance(await self._api.json("GET", await self._url(f"{path}/{order.name}")))
         raise CloudRefusal(f"Google: {failure}")
 
-    async def rehearse(self, order: Order) -> None:
+    async def perform_dry_run(self, order: InstanceRequest) -> None:
         """Simulate a dry run by looking up the resources that `order` names, since Google has no dry runs."""
         zone, kind = await self._choose_zone(order)
         source = order.image or await self._find_debian(order, kind)
-        self._body(order, zone, source)
+        self._make_create_body(order, zone, source)
         named = _IMAGE.fullmatch(source)
         if named is None:
             raise CloudRefusal(f"image: expected projects/PROJECT/global/images/[family/]NAME, got {source!r}")
-        with rehearsal.looking_up("Google", "image", source):
+        with rehearsal.report_missing_field("Google", "image", source):
             image = await self._api.json("GET", await self._url(named["path"], named["project"] or ""))
         if _is_retired(image):
             raise CloudRefusal(f"image: Google has retired {source!r}")
         of_image = _ARCHITECTURES.get(image.get("architecture", ""), "")
-        rehearsal.check_processor(order, of_image=of_image, of_type=_architecture(kind))
+        rehearsal.check_architecture(order, of_image=of_image, of_type=_architecture(kind))
         rehearsal.check_disk(order, image_gb=int(image.get("diskSizeGb", 0)))
         network = f"regions/{self._region}/subnetworks/{order.network}" if order.network else "global/networks/default"
-        with rehearsal.looking_up("Google", "network", order.network or "default"):
+        with rehearsal.report_missing_field("Google", "network", order.network or "default"):
             await self._api.json("GET", await self._url(network))
 
     async def delete(self, instance: Instance) -> None:
@@ -130,7 +130,7 @@ class Gcp:
         """Return the machine types that are available in at least one zone of the region."""
         found = {}
         for zone in await self._zones():
-            for page in await self._pages(f"zones/{zone}/machineTypes", {}):
+            for page in await self._fetch_pages(f"zones/{zone}/machineTypes", {}):
                 for item in page.get("items", ()):
                     if _is_retired(item):
                         continue
@@ -149,7 +149,7 @@ class Gcp:
         return [SshKey(id=line.partition(":")[2], name=line.partition(":")[0]) for line in keys.splitlines() if line]
 
     async def networks(self) -> list[CloudNetwork]:
-        pages = await self._pages(f"regions/{self._region}/subnetworks", {})
+        pages = await self._fetch_pages(f"regions/{self._region}/subnetworks", {})
         return [
             CloudNetwork(id=item["name"], name=item["name"], range=item["ipCidrRange"])
             for page in pages
@@ -163,7 +163,7 @@ class Gcp:
         project = project or self._provider.project or await self._project()
         return f"{base}/compute/v1/projects/{project}/{path}".rstrip("/")
 
-    async def _pages(self, path: str, asked: Mapping[str, str], project: str = "") -> list[Any]:
+    async def _fetch_pages(self, path: str, asked: Mapping[str, str], project: str = "") -> list[Any]:
         pages: list[Any] = []
         token = ""
         while True:
@@ -175,21 +175,21 @@ class Gcp:
 
     async def _zones(self) -> list[str]:
         region = await self._api.json("GET", await self._url(f"regions/{self._region}"))
-        return sorted(_last(zone) for zone in region["zones"])
+        return sorted(_last_segment(zone) for zone in region["zones"])
 
     async def _await_operation(self, operation: Mapping[str, Any], zone: str) -> str:
         """Wait for a Google operation to finish. Return its errors, such as an exhausted quota, or "" on success."""
         url = await self._url(f"zones/{zone}/operations/{operation['name']}")
-        deadline = trio.current_time() + _CREATED_WITHIN_S
+        deadline = trio.current_time() + _CREATE_TIMEOUT_S
         while operation["status"] != "DONE":
             if trio.current_time() > deadline:
                 raise CloudAway("Google: the machine is not created yet")
-            await trio.sleep(_LOOK_S)
+            await trio.sleep(_POLL_INTERVAL_S)
             operation = await self._api.json("GET", url)
         errors = (operation.get("error") or {}).get("errors") or ()
         return "; ".join(f"{error.get('message', '')} ({error.get('code', '')})" for error in errors)
 
-    async def _choose_zone(self, order: Order) -> tuple[str, Mapping[str, Any]]:
+    async def _choose_zone(self, order: InstanceRequest) -> tuple[str, Mapping[str, Any]]:
         """Choose a zone that offers the requested machine type, and return the zone and the type.
 
         Every retry of the same request gets the same zone. Raises CloudRefusal.
@@ -214,15 +214,15 @@ class Gcp:
         zone = order.zone or choices[UUID(order.operation).int % len(choices)]
         return zone, kinds[zone]
 
-    async def _find_debian(self, order: Order, kind: Mapping[str, Any]) -> str:
+    async def _find_debian(self, order: InstanceRequest, kind: Mapping[str, Any]) -> str:
         """Return the path of the newest Debian image family for the machine type's architecture."""
-        pages = await self._pages("global/images", {"filter": "deprecated.state != DEPRECATED"}, _DEBIAN)
+        pages = await self._fetch_pages("global/images", {"filter": "deprecated.state != DEPRECATED"}, _DEBIAN_PROJECT)
         families = {item.get("family", "") for page in pages for item in page.get("items", ()) if not _is_retired(item)}
         pattern = _FAMILIES[_architecture(kind)]
         family = images.choose_newest(families, pattern, provider="Google", instance_type=order.instance_type)
-        return f"projects/{_DEBIAN}/global/images/family/{family}"
+        return f"projects/{_DEBIAN_PROJECT}/global/images/family/{family}"
 
-    def _body(self, order: Order, zone: str, image: str) -> dict[str, Any]:
+    def _make_create_body(self, order: InstanceRequest, zone: str, image: str) -> dict[str, Any]:
         for key, value in order.tags.items():
             if _LABEL_KEY.fullmatch(key) is None or _LABEL_VALUE.fullmatch(value) is None:
                 raise CloudRefusal(
@@ -252,15 +252,15 @@ class Gcp:
             body["serviceAccounts"] = [{"email": order.role, "scopes": [_ALL_SCOPES]}]
         return body
 
-    def _instance(self, item: Mapping[str, Any]) -> Instance:
+    def _parse_instance(self, item: Mapping[str, Any]) -> Instance:
         labels = dict(item.get("labels") or {})
         interface = (item.get("networkInterfaces") or [{}])[0]
         return Instance(
             id=str(item["id"]),
             name=item["name"],
             region=self._region,
-            zone=_last(item["zone"]),
-            instance_type=_last(item["machineType"]),
+            zone=_last_segment(item["zone"]),
+            instance_type=_last_segment(item["machineType"]),
             public_ip=(interface.get("accessConfigs") or [{}])[0].get("natIP", ""),
             private_ip=interface.get("networkIP", ""),
             state=_STATES.get(item["status"], "unknown"),
@@ -290,5 +290,5 @@ def _disk_type(instance_type: str) -> str:
     return "hyperdisk-balanced" if is_new else "pd-balanced"
 
 
-def _last(url: str) -> str:
+def _last_segment(url: str) -> str:
     return url.rpartition("/")[2]

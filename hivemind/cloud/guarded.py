@@ -10,23 +10,23 @@ import trio
 
 from api.interfaces.cloud_instance import CloudAway, CloudNetwork, Instance, InstanceType, SshKey
 from hivemind.cloud.addresses.driver import AddressDriver, Host, ProviderAddress
-from hivemind.cloud.driver import Driver, Order
+from hivemind.cloud.driver import Driver, InstanceRequest
 
 T = TypeVar("T")
 log = structlog.get_logger()
-ANSWER_WITHIN_S = 25.0
+RESPONSE_TIMEOUT_S = 25.0
 """The timeout for a provider call. It is below the 30 s that API clients wait."""
-ADDRESS_ANSWER_WITHIN_S = 12.0
+ADDRESS_RESPONSE_TIMEOUT_S = 12.0
 """The timeout for floating address calls.
 
 It is shorter because a site is down in the meantime. On AWS, a leader that gains or loses an address also loses its
 open connections.
 """
-_UNREADABLE = (LookupError, TypeError, ValueError, AttributeError, SyntaxError)
+_PARSE_ERRORS = (LookupError, TypeError, ValueError, AttributeError, SyntaxError)
 """Errors from parsing a response. `SyntaxError` is the base class of the XML parser's, which saves importing it."""
 
 
-async def read_answer(provider: str, answer: Awaitable[T], *, within_s: float = ANSWER_WITHIN_S) -> T:
+async def await_provider_response(provider: str, answer: Awaitable[T], *, within_s: float = RESPONSE_TIMEOUT_S) -> T:
     """Await the driver call `answer`, and raise CloudAway if it times out or cannot parse the response.
 
     `provider` is the provider's name, for error messages.
@@ -36,12 +36,12 @@ async def read_answer(provider: str, answer: Awaitable[T], *, within_s: float = 
             return await answer
     except trio.TooSlowError as error:
         raise CloudAway(f"provider {provider!r} has not responded within {within_s:.0f} s") from error
-    except _UNREADABLE as error:
+    except _PARSE_ERRORS as error:
         log.warning("cloud_answer_unreadable", provider=provider, exc_info=error)
         raise CloudAway(f"unexpected response from provider {provider!r}: {error!r}") from error
 
 
-class Guarded:
+class ErrorTranslatingDriver:
     """A `Driver` wrapper that converts timeouts and parse errors to CloudAway.
 
     After such an error, the request may still have taken effect. `provider` is the name to use in error messages.
@@ -57,11 +57,11 @@ class Guarded:
     async def instances(self, operation: str = "") -> list[Instance]:
         return await self._read(self._driver.instances(operation))
 
-    async def create(self, order: Order) -> Instance:
+    async def create(self, order: InstanceRequest) -> Instance:
         return await self._read(self._driver.create(order), within_s=float("inf"))
 
-    async def rehearse(self, order: Order) -> None:
-        await self._read(self._driver.rehearse(order))
+    async def perform_dry_run(self, order: InstanceRequest) -> None:
+        await self._read(self._driver.perform_dry_run(order))
 
     async def delete(self, instance: Instance) -> None:
         await self._read(self._driver.delete(instance))
@@ -81,11 +81,11 @@ class Guarded:
     async def networks(self) -> list[CloudNetwork]:
         return await self._read(self._driver.networks())
 
-    async def _read(self, answer: Awaitable[T], *, within_s: float = ANSWER_WITHIN_S) -> T:
-        return await read_answer(self._provider, answer, within_s=within_s)
+    async def _read(self, answer: Awaitable[T], *, within_s: float = RESPONSE_TIMEOUT_S) -> T:
+        return await await_provider_response(self._provider, answer, within_s=within_s)
 
 
-class GuardedAddresses:
+class ErrorTranslatingAddressDriver:
     """An `AddressDriver` wrapper that converts timeouts and parse errors to CloudAway."""
 
     def __init__(self, provider: str, driver: AddressDriver) -> None:
@@ -102,4 +102,4 @@ class GuardedAddresses:
         await self._read(self._driver.assign_address(address, host))
 
     async def _read(self, answer: Awaitable[T]) -> T:
-        return await read_answer(self._provider, answer, within_s=ADDRESS_ANSWER_WITHIN_S)
+        return await await_provider_response(self._provider, answer, within_s=ADDRESS_RESPONSE_TIMEOUT_S)

@@ -25,12 +25,12 @@ from api.interfaces.cloud_instance import (
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import images, rehearsal
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
-from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, Order, after_acceptance
-from hivemind.cloud.requests import Api, Fault, json_of
+from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, InstanceRequest, after_acceptance
+from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
 
-_LOOK_S = 3.0
-_CREATED_WITHIN_S = 300.0
-_ASSIGNED_WITHIN_S = 8.0
+_POLL_INTERVAL_S = 3.0
+_CREATE_TIMEOUT_S = 300.0
+_ASSIGN_TIMEOUT_S = 8.0
 _STATES: Mapping[str, InstanceState] = {
     "initializing": "pending",
     "starting": "pending",
@@ -46,8 +46,8 @@ _THROTTLED = frozenset({"rate_limit_exceeded", "conflict", "locked"})
 """
 
 
-def fault(answer: httpx2.Response) -> Fault:
-    error = json_of(answer).get("error") or {}
+def parse_fault(answer: httpx2.Response) -> Fault:
+    error = parse_json_object(answer).get("error") or {}
     code = error.get("code", "")
     return Fault(f"{error.get('message', answer.text)} ({code})", throttled=code in _THROTTLED)
 
@@ -58,7 +58,7 @@ class Hetzner:
     The region is a Hetzner location, which has no zones.
     """
 
-    def __init__(self, provider: CloudProvider, api: Api) -> None:
+    def __init__(self, provider: CloudProvider, api: ProviderHttpClient) -> None:
         self._region = provider.region
         self._url = (provider.endpoint or "https://api.hetzner.cloud").rstrip("/") + "/v1"
         self._api = api
@@ -70,17 +70,17 @@ class Hetzner:
 
     async def instances(self, operation: str = "") -> list[Instance]:
         asked = {"label_selector": f"{OPERATION_TAG}=={operation}"} if operation else {}
-        servers = [_instance(server) for server in await self._all("servers", asked)]
+        servers = [_parse_instance(server) for server in await self._fetch_all("servers", asked)]
         return [server for server in servers if server.region == self._region]
 
-    async def create(self, order: Order) -> Instance:
-        body = self._body(order)
+    async def create(self, order: InstanceRequest) -> Instance:
+        body = self._make_create_body(order)
         if order.image.isdecimal():
             body["image"] = int(order.image)
         else:
             body["image"] = (await self._find_image(order, await self._find_type(order)))["id"]
         answer = await self._api.json("POST", f"{self._url}/servers", body=body, repeat=False)
-        instance = _instance(answer["server"])
+        instance = _parse_instance(answer["server"])
         # The response is preliminary: creating the server, attaching the network and starting may each still fail.
         with after_acceptance():
             failure = await self._await_actions([answer["action"], *answer["next_actions"]])
@@ -88,8 +88,8 @@ class Hetzner:
             raise BrokenMachine(f"Hetzner: {failure}", instance)
         return instance
 
-    async def rehearse(self, order: Order) -> None:
-        self._body(order)
+    async def perform_dry_run(self, order: InstanceRequest) -> None:
+        self._make_create_body(order)
         kind = await self._find_type(order)
         rehearsal.check(
             "Hetzner",
@@ -100,13 +100,13 @@ class Hetzner:
             ssh_keys={text for key in await self.ssh_keys() for text in (key.id, key.name)},
         )
         image = await self._find_image(order, kind)
-        rehearsal.check_processor(order, of_image=image["architecture"], of_type=kind["architecture"])
+        rehearsal.check_architecture(order, of_image=image["architecture"], of_type=kind["architecture"])
         rehearsal.check_disk(order, image_gb=image["disk_size"], type_gb=kind["disk"])
         if order.network:
-            with rehearsal.looking_up("Hetzner", "network", order.network):
+            with rehearsal.report_missing_field("Hetzner", "network", order.network):
                 await self._api.json("GET", f"{self._url}/networks/{order.network}")
         for firewall in order.firewalls:
-            with rehearsal.looking_up("Hetzner", "firewalls", firewall):
+            with rehearsal.report_missing_field("Hetzner", "firewalls", firewall):
                 await self._api.json("GET", f"{self._url}/firewalls/{firewall}")
 
     async def delete(self, instance: Instance) -> None:
@@ -120,7 +120,7 @@ class Hetzner:
 
     async def types(self) -> list[InstanceType]:
         currency = (await self._api.json("GET", f"{self._url}/pricing"))["pricing"]["currency"]
-        kinds = await self._all("server_types", {})
+        kinds = await self._fetch_all("server_types", {})
         return [
             InstanceType(
                 name=kind["name"],
@@ -140,19 +140,19 @@ class Hetzner:
     async def ssh_keys(self) -> list[SshKey]:
         return [
             SshKey(id=str(key["id"]), name=key["name"], fingerprint=key["fingerprint"])
-            for key in await self._all("ssh_keys", {})
+            for key in await self._fetch_all("ssh_keys", {})
         ]
 
     async def networks(self) -> list[CloudNetwork]:
         return [
             CloudNetwork(id=str(network["id"]), name=network["name"], range=network["ip_range"])
-            for network in await self._all("networks", {})
+            for network in await self._fetch_all("networks", {})
         ]
 
     async def find_address(self, address: str) -> ProviderAddress:
         """Return the floating IP that contains `address`. An IPv6 floating IP is a whole /64 network."""
         wanted = ipaddress.ip_address(address)
-        for found in await self._all("floating_ips", {}):
+        for found in await self._fetch_all("floating_ips", {}):
             if wanted in ipaddress.ip_network(found["ip"], strict=False):
                 if found["blocked"]:
                     raise CloudRefusal(f"Hetzner has blocked the floating IP {found['ip']}")
@@ -166,15 +166,15 @@ class Hetzner:
         raise CloudMissing(f"the project at Hetzner has no floating IP {address}; create one there first")
 
     async def list_hosts(self, address: ProviderAddress) -> list[Host]:
-        return [_make_host(server, address) for server in await self._all("servers", {})]
+        return [_make_host(server, address) for server in await self._fetch_all("servers", {})]
 
     async def assign_address(self, address: ProviderAddress, host: Host) -> None:
         url = f"{self._url}/floating_ips/{address.id}/actions/assign"
         answer = await self._api.json("POST", url, body={"server": int(host.id)})
-        if failure := await self._await_actions([answer["action"]], within_s=_ASSIGNED_WITHIN_S, look_s=1.0):
+        if failure := await self._await_actions([answer["action"]], within_s=_ASSIGN_TIMEOUT_S, look_s=1.0):
             raise CloudRefusal(f"Hetzner: {failure}")
 
-    async def _all(self, kind: str, asked: Mapping[str, str]) -> list[Any]:
+    async def _fetch_all(self, kind: str, asked: Mapping[str, str]) -> list[Any]:
         found: list[Any] = []
         page: int | None = 1
         while page is not None:
@@ -185,7 +185,11 @@ class Hetzner:
         return found
 
     async def _await_actions(
-        self, actions: Sequence[Mapping[str, Any]], *, within_s: float = _CREATED_WITHIN_S, look_s: float = _LOOK_S
+        self,
+        actions: Sequence[Mapping[str, Any]],
+        *,
+        within_s: float = _CREATE_TIMEOUT_S,
+        look_s: float = _POLL_INTERVAL_S,
     ) -> str:
         """Wait for Hetzner actions, and return the first error.
 
@@ -212,33 +216,33 @@ class Hetzner:
         end = (place.get("deprecation") or {}).get("unavailable_after")
         return end is None or datetime.fromisoformat(end) > datetime.now(UTC)
 
-    async def _find_type(self, order: Order) -> Any:
-        kinds = await self._all("server_types", {"name": order.instance_type})
+    async def _find_type(self, order: InstanceRequest) -> Any:
+        kinds = await self._fetch_all("server_types", {"name": order.instance_type})
         if not kinds:
             raise CloudRefusal(f"instance_type: Hetzner has no {order.instance_type!r}")
         return kinds[0]
 
-    async def _find_image(self, order: Order, kind: Mapping[str, Any]) -> Any:
+    async def _find_image(self, order: InstanceRequest, kind: Mapping[str, Any]) -> Any:
         """Return the requested image, or else the newest Debian, for the server type's architecture.
 
         Images for different architectures share the same name.
         """
         if order.image.isdecimal():
-            with rehearsal.looking_up("Hetzner", "image", order.image):
+            with rehearsal.report_missing_field("Hetzner", "image", order.image):
                 return (await self._api.json("GET", f"{self._url}/images/{order.image}"))["image"]
         fitting = {"architecture": kind["architecture"]}
         if order.image:
-            named = await self._all("images", {**fitting, "name": order.image, "include_deprecated": "true"})
+            named = await self._fetch_all("images", {**fitting, "name": order.image, "include_deprecated": "true"})
             if not named:
                 raise CloudRefusal(f"image: Hetzner has no {order.image!r} for {order.instance_type!r}")
             return named[0]
-        systems = await self._all("images", {**fitting, "type": "system", "status": "available"})
+        systems = await self._fetch_all("images", {**fitting, "type": "system", "status": "available"})
         offered = {image["name"]: image for image in systems}
         return offered[
             images.choose_newest(offered, r"debian-(\d+)", provider="Hetzner", instance_type=order.instance_type)
         ]
 
-    def _body(self, order: Order) -> dict[str, Any]:
+    def _make_create_body(self, order: InstanceRequest) -> dict[str, Any]:
         if order.zone:
             raise CloudRefusal("zone: expected none, because Hetzner's locations have no zones")
         body: dict[str, Any] = {
@@ -250,13 +254,13 @@ class Hetzner:
             "ssh_keys": [int(key) if key.isdecimal() else key for key in order.ssh_keys],
         }
         if order.network:
-            body["networks"] = [_number("network", order.network)]
+            body["networks"] = [_parse_numeric_id("network", order.network)]
         if order.firewalls:
-            body["firewalls"] = [{"firewall": _number("firewalls", firewall)} for firewall in order.firewalls]
+            body["firewalls"] = [{"firewall": _parse_numeric_id("firewalls", firewall)} for firewall in order.firewalls]
         return body
 
 
-def _number(field: str, text: str) -> int:
+def _parse_numeric_id(field: str, text: str) -> int:
     if not text.isdecimal():
         raise CloudRefusal(f"{field}: expected a numeric Hetzner ID, got {text!r}")
     return int(text)
@@ -279,7 +283,7 @@ def _make_host(server: Mapping[str, Any], address: ProviderAddress) -> Host:
     )
 
 
-def _instance(server: Mapping[str, Any]) -> Instance:
+def _parse_instance(server: Mapping[str, Any]) -> Instance:
     labels = dict(server.get("labels") or {})
     private = server.get("private_net") or [{}]
     return Instance(

@@ -41,8 +41,8 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cloud import failures
-from hivemind.cloud.driver import BrokenMachine, Driver, Order
-from hivemind.cloud.pools.spare import data_on, volumes_on
+from hivemind.cloud.driver import BrokenMachine, Driver, InstanceRequest
+from hivemind.cloud.pools.spare import describe_data_at_risk, describe_volumes_at_risk
 from hivemind.cloud.user_data import cloud_config, join_script
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
@@ -52,7 +52,7 @@ from runtime.supervision.restarts import keep_running
 log = structlog.get_logger()
 
 
-class Pace(Struct, frozen=True, kw_only=True):
+class MachineTimings(Struct, frozen=True, kw_only=True):
     """The timing settings of the cloud machine controller.
 
     Attributes:
@@ -70,9 +70,9 @@ class Pace(Struct, frozen=True, kw_only=True):
     remember_s: float = 86400.0
 
 
-PARALLEL = 8
+MAX_PARALLEL_REQUESTS = 8
 """The maximum number of concurrent provider requests about machines."""
-_INSTALL_S = 300.0
+_MIN_INSTALL_TIME_S = 300.0
 """The minimum time that must be left to join, or the machine is not created.
 
 Slow instance types need this long.
@@ -106,7 +106,7 @@ class CloudMachines:
         leave: Callable[[str], Awaitable[bool]],
         rng: random.Random,
         now_s: Callable[[], float],
-        pace: Pace | None = None,
+        pace: MachineTimings | None = None,
     ) -> None:
         self._fsm = fsm
         self._try = partial(try_command, proposer)
@@ -116,8 +116,8 @@ class CloudMachines:
         self._leave = leave
         self._rng = rng
         self._now_s = now_s
-        self._pace = pace or Pace()
-        self._slots = trio.CapacityLimiter(PARALLEL)
+        self._pace = pace or MachineTimings()
+        self._slots = trio.CapacityLimiter(MAX_PARALLEL_REQUESTS)
         self._changed = trio.Event()
 
     async def run(self) -> None:
@@ -137,7 +137,7 @@ class CloudMachines:
                 for operation, each in operations.items():
                     if operation not in served:
                         served.add(operation)
-                        nursery.start_soon(self._keep_serving, each, unsure)
+                        nursery.start_soon(self._supervise_machine, each, unsure)
                 unsure = False
                 await self._fsm.wait_for_change(cloud_machines=machines)
                 self._changed.set()
@@ -149,7 +149,7 @@ class CloudMachines:
             for command in failures.plan(self._fsm.state, self._now_s()):
                 await self._try(command)
             # With no machines there is nothing to check, so wait without a timeout.
-            with trio.move_on_after(failures.PATIENCE_S if machines else float("inf")):
+            with trio.move_on_after(failures.FAILURE_ALERT_DELAY_S if machines else float("inf")):
                 while self._fsm.state.cloud_machines is machines:
                     await self._changed.wait()
 
@@ -159,7 +159,7 @@ class CloudMachines:
         row = self._fsm.state.cloud_machines.get(operation.name)
         return row if row is not None and row.operation == operation.operation else None
 
-    async def _keep_serving(self, machine: CloudMachine, unsure: bool) -> None:
+    async def _supervise_machine(self, machine: CloudMachine, unsure: bool) -> None:
         # If the task restarts after an error, the create request may already have been sent.
         doubts = chain([unsure], repeat(True))
         await keep_running(f"machine {machine.name}", lambda: self._serve(machine, next(doubts)))
@@ -169,7 +169,7 @@ class CloudMachines:
 
         `unsure` means that a create request may already have been sent.
         """
-        task = _Task()
+        task = _MachineTracker()
         if unsure:
             task.doubt(self._pace.settle_s)
         pauses = Backoff(first_s=self._pace.retry_s, last_s=self._pace.last_retry_s)
@@ -179,12 +179,12 @@ class CloudMachines:
                 pauses.reset()
             except CloudAway as error:
                 log.info("cloud_machine_waits", machine=row.name, reason=str(error))
-                await self._note(row, str(error))
+                await self._record_wait_reason(row, str(error))
                 wait_s = max(error.retry_after_s, pauses.next_s() * self._rng.uniform(0.5, 1.0))
             except CloudRefusal as error:
                 # Only deletions end up here. A rejected creation marks the machine as failed instead.
                 log.warning("cloud_machine_refused", machine=row.name, reason=str(error))
-                await self._note(row, str(error))
+                await self._record_wait_reason(row, str(error))
                 wait_s = self._pace.last_retry_s
             except _Retry:
                 wait_s = pauses.next_s()
@@ -192,7 +192,7 @@ class CloudMachines:
                 while _select_inputs(self._row(first)) == _select_inputs(row):
                     await self._changed.wait()
 
-    async def _step(self, row: CloudMachine, task: _Task) -> float:
+    async def _step(self, row: CloudMachine, task: _MachineTracker) -> float:
         """Run the step for the machine's phase.
 
         Return the seconds to wait before the next, unless its record changes.
@@ -202,7 +202,7 @@ class CloudMachines:
                 await self._create(row, task)
                 return 0.0
             case MachinePhase.CREATED:
-                return await self._joined(row, task)
+                return await self._check_joined(row, task)
             case MachinePhase.DELETING:
                 return await self._delete(row, task)
             case MachinePhase.FAILED:
@@ -211,8 +211,8 @@ class CloudMachines:
                     await self._record(DeleteCloudMachine(name=row.name))
                 return max(0.0, left_s)
 
-    async def _create(self, row: CloudMachine, task: _Task) -> None:
-        driver, provider = await self._driver_of(row)
+    async def _create(self, row: CloudMachine, task: _MachineTracker) -> None:
+        driver, provider = await self._get_driver(row)
         if driver is None:
             await self._report(row, MachinePhase.FAILED, message=provider)
             return
@@ -220,9 +220,9 @@ class CloudMachines:
         try:
             found = await self._find(row, driver, task) if task.unsure else None
             if found is None:
-                if row.joining is not None and row.joining.until_s - self._now_s() < _INSTALL_S:
+                if row.joining is not None and row.joining.until_s - self._now_s() < _MIN_INSTALL_TIME_S:
                     raise CloudRefusal(f"the machine was not created in time: {row.message or 'there was no leader'}")
-                order = await self._order(row)
+                order = await self._prepare_instance_request(row)
                 async with self._slots:
                     # From here on, the provider may have received the request, whatever else happens.
                     task.doubt(self._pace.settle_s)
@@ -246,7 +246,7 @@ class CloudMachines:
         await self._report(row, MachinePhase.CREATED, found)
         log.info("cloud_machine_created", machine=row.name, instance=found.id)
 
-    async def _joined(self, row: CloudMachine, task: _Task) -> float:
+    async def _check_joined(self, row: CloudMachine, task: _MachineTracker) -> float:
         if row.node_id and row.find_stage() not in (None, MachineStage.JOINED):
             await self._record(machine_progress.make_stage_report(self._fsm.state, row, MachineStage.JOINED))
         if row.joining is None or row.node_id:
@@ -266,7 +266,7 @@ class CloudMachines:
             await self._record(DeleteCloudMachine(name=row.name, reason=reason, failed=True))
         return 0.0
 
-    async def _delete(self, row: CloudMachine, task: _Task) -> float:
+    async def _delete(self, row: CloudMachine, task: _MachineTracker) -> float:
         state = self._fsm.state
         node = state.nodes.get(row.node_id)
         if not row.force and await self._has_to_leave(row, node):
@@ -303,7 +303,7 @@ class CloudMachines:
         """
         state = self._fsm.state
         if node is None:
-            _refuse_loss(data_on(state, row.node_id))
+            _refuse_data_loss(describe_data_at_risk(state, row.node_id))
             # Wait until the node is no longer a Raft voter.
             return row.node_id in self._raft.voters
         progress = measure_drain_progress(state, node)
@@ -312,41 +312,41 @@ class CloudMachines:
             return True
         if progress is not None and progress.remaining and node.holds_tasks:
             first, count = progress.remaining[0], sum(bool(each.task_id) for each in progress.remaining)
-            await self._note(
+            await self._record_wait_reason(
                 row, f"containers left: {count} ({first.app}: {first.message})" if count else first.message
             )
             return True
         if not node.holds_tasks:
-            _refuse_loss(data_on(state, node.id))
+            _refuse_data_loss(describe_data_at_risk(state, node.id))
             return False
         for claim in list_node_conflicts(state, Step.LEAVE, node.id):
-            await self._note(row, describe_wait(claim))
+            await self._record_wait_reason(row, describe_wait(claim))
             return True
         for hold in list_mirrored(state, node.id):
-            await self._note(row, hold.message)
+            await self._record_wait_reason(row, hold.message)
             return True
         # Check only volumes here, because the node hands over its images while it leaves. Images that no other node
         # took block the deletion afterwards.
-        _refuse_loss(volumes_on(state, node.id))
+        _refuse_data_loss(describe_volumes_at_risk(state, node.id))
         if not await self._leave(node.id):
             raise _Retry
         return True
 
-    async def _find(self, row: CloudMachine, driver: Driver, task: _Task) -> Instance | None:
+    async def _find(self, row: CloudMachine, driver: Driver, task: _MachineTracker) -> Instance | None:
         """Find the machine at the provider, by its tags or its ID.
 
         Waits for the provider's list to settle if needed, so None proves that the machine does not exist.
         """
-        found = await self._listed(row, driver)
+        found = await self._search_instances(row, driver)
         if found is None and trio.current_time() < task.settled_at:
             await trio.sleep_until(task.settled_at)
-            found = await self._listed(row, driver)
+            found = await self._search_instances(row, driver)
         if found is not None:
             # Once the provider has listed the machine, its absence means that it is gone.
             task.settled_at = 0.0
         return found
 
-    async def _listed(self, row: CloudMachine, driver: Driver) -> Instance | None:
+    async def _search_instances(self, row: CloudMachine, driver: Driver) -> Instance | None:
         cluster = _cluster_id(self._fsm.state)
         async with self._slots:
             found = [each for each in await driver.instances(row.operation) if each.cluster == cluster]
@@ -358,12 +358,12 @@ class CloudMachines:
 
     async def _require_driver(self, row: CloudMachine) -> Driver:
         """Return the driver of the machine's provider. Raises CloudRefusal if there is none."""
-        driver, problem = await self._driver_of(row)
+        driver, problem = await self._get_driver(row)
         if driver is None:
             raise CloudRefusal(problem)
         return driver
 
-    async def _driver_of(self, row: CloudMachine) -> tuple[Driver | None, str]:
+    async def _get_driver(self, row: CloudMachine) -> tuple[Driver | None, str]:
         """Return the driver of the machine's provider and "", or None and the reason why there is none."""
         provider = self._fsm.state.cloud_providers.get(row.spec.provider)
         if provider is None:
@@ -373,10 +373,10 @@ class CloudMachines:
         except CloudRefusal as error:
             return None, str(error)
 
-    async def _order(self, row: CloudMachine) -> Order:
+    async def _prepare_instance_request(self, row: CloudMachine) -> InstanceRequest:
         token = "" if row.joining is None else await self._token(row.operation)
         state = self._fsm.state
-        return order_of(row, state.cloud_providers[row.spec.provider], _cluster_id(state), token)
+        return make_instance_request(row, state.cloud_providers[row.spec.provider], _cluster_id(state), token)
 
     # -- proposals
 
@@ -394,7 +394,7 @@ class CloudMachines:
             )
         )
 
-    async def _note(self, row: CloudMachine, message: str) -> None:
+    async def _record_wait_reason(self, row: CloudMachine, message: str) -> None:
         """Set the machine's message to what it is waiting for.
 
         A failed machine keeps its cause of failure as a prefix.
@@ -415,7 +415,7 @@ class CloudMachines:
             raise _Retry
 
 
-class _Task:
+class _MachineTracker:
     """The leader's in-memory state for one machine.
 
     Attributes:
@@ -432,7 +432,7 @@ class _Task:
         self.settled_at = trio.current_time() + settle_s
 
 
-def _refuse_loss(data: str) -> None:
+def _refuse_data_loss(data: str) -> None:
     """Raise CloudRefusal if `data`, a description of the data that would be lost, is not empty."""
     if data:
         raise CloudRefusal(f"{data}: move or delete that, or delete the machine by force")
@@ -447,7 +447,7 @@ def _cluster_id(state: State) -> str:
     return "" if state.cluster is None else state.cluster.id
 
 
-def order_of(row: CloudMachine, provider: CloudProvider, cluster: str, token: str) -> Order:
+def make_instance_request(row: CloudMachine, provider: CloudProvider, cluster: str, token: str) -> InstanceRequest:
     """Build the create request for a machine, including the boot script with which it joins the cluster."""
     script = ""
     if row.joining is not None:
@@ -458,7 +458,7 @@ def order_of(row: CloudMachine, provider: CloudProvider, cluster: str, token: st
             within_s=row.joining.until_s - row.created_at_s,
         )
     spec = row.spec
-    return Order(
+    return InstanceRequest(
         name=row.name,
         cluster=cluster,
         operation=row.operation,

@@ -10,19 +10,19 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.interfaces.cloud_instance import CloudAway, CloudError, InstanceType, OfferedTypes
-from hivemind.cloud.guarded import read_answer
+from hivemind.cloud.guarded import await_provider_response
 
 log = structlog.get_logger()
-KEEP_S = 86400.0
+CACHE_TTL_S = 86400.0
 RETRY_S = 60.0
-PATIENCE_S, LONG_PATIENCE_S = 3.0, 15.0
+PRICE_WAIT_S, REQUIRED_PRICE_WAIT_S = 3.0, 15.0
 """How long to wait for the first price fetch, counted from its start.
 
 The short timeout is for listing instance types, and the long one for commands that require prices. AWS returns about
 nine pages per region.
 """
-FETCH_WITHIN_S = 300.0
-MOST_TYPES = 10_000
+FETCH_TIMEOUT_S = 300.0
+MAX_INSTANCE_TYPES = 10_000
 """The maximum number of instance types in a price list. Azure has about 1,000 per region."""
 
 
@@ -42,8 +42,8 @@ def add_price(prices: dict[str, Price], instance_type: str, price: Price) -> Non
 
     Raises ValueError if there are too many types.
     """
-    if len(prices) >= MOST_TYPES:
-        raise ValueError(f"expected prices of fewer than {MOST_TYPES} types")
+    if len(prices) >= MAX_INSTANCE_TYPES:
+        raise ValueError(f"expected prices of fewer than {MAX_INSTANCE_TYPES} types")
     if price.hourly > 0 and (instance_type not in prices or prices[instance_type].hourly < price.hourly):
         prices[instance_type] = price
 
@@ -98,11 +98,11 @@ class PriceList:
 
     async def _renew(self) -> None:
         try:
-            found = await read_answer(self._provider, self._fetch(), within_s=FETCH_WITHIN_S)
+            found = await await_provider_response(self._provider, self._fetch(), within_s=FETCH_TIMEOUT_S)
             if not found:
                 raise CloudAway(f"the price list of provider {self._provider!r} has no machines for its region")
             self._prices, self._problem = found, ""
-            self._next_s = trio.current_time() + KEEP_S
+            self._next_s = trio.current_time() + CACHE_TTL_S
         except CloudError as error:
             log.info("cloud_prices_unknown", provider=self._provider, reason=str(error))
             self._problem = str(error)

@@ -6,11 +6,11 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 
 from api.interfaces.cloud_instance import CloudMissing, CloudRefusal
-from hivemind.cloud.driver import Order
+from hivemind.cloud.driver import InstanceRequest
 
 
 def check(
-    provider: str, region: str, order: Order, *, disk_gb: int | None, here: bool, ssh_keys: Collection[str]
+    provider: str, region: str, order: InstanceRequest, *, disk_gb: int | None, here: bool, ssh_keys: Collection[str]
 ) -> None:
     """Raise CloudRefusal if the requested instance type, disk size or SSH keys are not available.
 
@@ -32,7 +32,7 @@ def check(
 
 
 @contextmanager
-def looking_up(provider: str, field: str, value: str) -> Iterator[None]:
+def report_missing_field(provider: str, field: str, value: str) -> Iterator[None]:
     """Convert CloudMissing in the block to a CloudRefusal that names the request field and its unknown value."""
     try:
         yield
@@ -40,7 +40,7 @@ def looking_up(provider: str, field: str, value: str) -> Iterator[None]:
         raise CloudRefusal(f"{field}: {provider} has no {value!r}") from error
 
 
-def check_processor(order: Order, *, of_image: str, of_type: str) -> None:
+def check_architecture(order: InstanceRequest, *, of_image: str, of_type: str) -> None:
     """Raise CloudRefusal if the image and the instance type have different architectures.
 
     `of_image` is "" if the provider does not report the image's architecture.
@@ -49,7 +49,7 @@ def check_processor(order: Order, *, of_image: str, of_type: str) -> None:
         raise CloudRefusal(f"image: {order.image!r} is for {of_image}, but {order.instance_type!r} has {of_type}")
 
 
-def check_disk(order: Order, *, image_gb: float, type_gb: int = 0) -> None:
+def check_disk(order: InstanceRequest, *, image_gb: float, type_gb: int = 0) -> None:
     """Raise CloudRefusal if the image does not fit on the disk.
 
     `type_gb` is the disk size if the type fixes it.

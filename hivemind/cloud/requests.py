@@ -15,11 +15,11 @@ from runtime.backoff import Backoff
 from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_after_s
 
 TIMEOUT_S = 30.0
-PATIENCE_S = 20.0
+RETRY_TIMEOUT_S = 20.0
 """How long a request is retried. If a longer wait is needed, the caller must retry."""
-ATTEMPTS = 4
-_LONGEST_PAUSE_S = 3600.0
-_WORDS = 1000
+MAX_ATTEMPTS = 4
+_MAX_PAUSE_S = 3600.0
+_MAX_MESSAGE_CHARS = 1000
 
 Authorise = Callable[[httpx2.Request], Awaitable[None]]
 """Adds the credentials to a request. Raises CloudError."""
@@ -40,7 +40,7 @@ class Fault(msgspec.Struct, frozen=True):
     pause_s: float = 0.0
 
 
-class Api:
+class ProviderHttpClient:
     """An HTTP client for one account at a cloud provider, with authentication, retries and rate limiting.
 
     Args:
@@ -102,10 +102,10 @@ class Api:
         Raises CloudRefusal, CloudMissing or CloudAway.
         """
         pauses = Backoff(first_s=0.5, last_s=8.0)
-        deadline = trio.current_time() + PATIENCE_S
-        for attempts_left in reversed(range(ATTEMPTS if repeat else 1)):
+        deadline = trio.current_time() + RETRY_TIMEOUT_S
+        for attempts_left in reversed(range(MAX_ATTEMPTS if repeat else 1)):
             try:
-                return await self._once(method, url, params, content, headers)
+                return await self._send_once(method, url, params, content, headers)
             except CloudAway as error:
                 pause_s = max(error.retry_after_s, pauses.next_s() * self._rng.uniform(0.5, 1.0))
                 if not attempts_left or trio.current_time() + pause_s > deadline:
@@ -113,7 +113,7 @@ class Api:
             await trio.sleep(pause_s)
         raise AssertionError("the last attempt returns or raises")
 
-    async def _once(
+    async def _send_once(
         self,
         method: str,
         url: str,
@@ -122,7 +122,7 @@ class Api:
         headers: Mapping[str, str] | None,
     ) -> httpx2.Response:
         quiet_s = self._quiet_until - trio.current_time()
-        if quiet_s > PATIENCE_S:
+        if quiet_s > RETRY_TIMEOUT_S:
             raise CloudAway(f"{self._name} asks for a pause of {quiet_s:.0f} s", retry_after_s=quiet_s, refused=True)
         await trio.sleep(max(0.0, quiet_s))
         try:
@@ -146,8 +146,8 @@ class Api:
         fault = self._fault(answer)
         # Proxies respond with HTML pages, which are useless as messages.
         is_text = fault.message.strip() and not fault.message.lstrip().startswith("<")
-        words = f"{self._name}: {fault.message[:_WORDS] if is_text else f'answers {answer.status_code}'}"
-        pause_s = min(_LONGEST_PAUSE_S, parse_retry_after_s(answer) or fault.pause_s)
+        words = f"{self._name}: {fault.message[:_MAX_MESSAGE_CHARS] if is_text else f'answers {answer.status_code}'}"
+        pause_s = min(_MAX_PAUSE_S, parse_retry_after_s(answer) or fault.pause_s)
         if fault.throttled or answer.status_code == 429:
             self._quiet_until = max(self._quiet_until, trio.current_time() + pause_s)
             return CloudAway(words, retry_after_s=pause_s, refused=True)
@@ -158,7 +158,7 @@ class Api:
         return CloudRefusal(words)
 
 
-def json_of(answer: httpx2.Response) -> dict[str, Any]:
+def parse_json_object(answer: httpx2.Response) -> dict[str, Any]:
     """Return a response's JSON object, or an empty dict if it has none, as with an error page from a proxy."""
     try:
         content = msgspec.json.decode(answer.content)

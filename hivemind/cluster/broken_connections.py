@@ -33,14 +33,14 @@ Resets are repeated because packets get lost, and because clients keep connectin
 rules have changed.
 """
 _PAUSES_AT_START_S = (0.0, 4.0)
-_LOOK_S = 0.2
+_POLL_S = 0.2
 
 Spared = Callable[[], Collection[str]]
 Reset = Callable[[Collection[Subnet], Spared], Awaitable[int]]
 """The signature of `resets.reset_connections`."""
 
 
-class _CutOff(Struct, frozen=True):
+class _FencedWriter(Struct, frozen=True):
     """The containers on a volume's old writer node, which a failover is replacing or has replaced.
 
     Attributes:
@@ -55,7 +55,7 @@ class _CutOff(Struct, frozen=True):
     is_replaced: bool
 
 
-class BrokenConnections:
+class ConnectionResetter:
     """Watches the cluster state, and resets this machine's connections to containers that are gone.
 
     `caught_up` waits until the local state is up to date.
@@ -102,7 +102,7 @@ class BrokenConnections:
         """
         # A stale state may show a writer as fenced although it is serving again.
         await self._caught_up()
-        known: set[_CutOff] = set()
+        known: set[_FencedWriter] = set()
         while True:
             inputs = self._fsm.state.select("volume_groups", *(["tasks"] if self._fsm.state.volume_groups else []))
             present = {each for group in self._fsm.state.volume_groups.values() for each in self._list_cut_off(group)}
@@ -110,22 +110,22 @@ class BrokenConnections:
                 nursery.start_soon(self._reset_writer, each)
             known = present
             await self._fsm.wait_for_change(**inputs)
-            await trio.sleep(_LOOK_S)
+            await trio.sleep(_POLL_S)
 
-    def _list_cut_off(self, group: VolumeGroup) -> Iterator[_CutOff]:
+    def _list_cut_off(self, group: VolumeGroup) -> Iterator[_FencedWriter]:
         if group.failover is not None and group.fence == "armed":
             addresses = list_writer_addresses(self._fsm.state, group)
-            yield _CutOff(group.writer, addresses, group.failover.since_s, is_replaced=False)
+            yield _FencedWriter(group.writer, addresses, group.failover.since_s, is_replaced=False)
         if group.promotion is not None and group.former_addresses:
-            yield _CutOff(group.promotion.former, group.former_addresses, group.promotion.at_s, is_replaced=True)
+            yield _FencedWriter(group.promotion.former, group.former_addresses, group.promotion.at_s, is_replaced=True)
 
-    async def _reset_writer(self, cut_off: _CutOff) -> None:
+    async def _reset_writer(self, cut_off: _FencedWriter) -> None:
         for pause_s in _PAUSES_S:
             await trio.sleep(pause_s)
             state = self._fsm.state
             if not any(cut_off in self._list_cut_off(group) for group in state.volume_groups.values()):
                 return
-            spared = partial(_list_used, self._fsm) if cut_off.is_replaced else tuple
+            spared = partial(_list_used_addresses, self._fsm) if cut_off.is_replaced else tuple
             await _try_reset(self._reset, cut_off.node_id, cut_off.addresses, spared)
 
     async def _follow_addresses(self, nursery: trio.Nursery) -> None:
@@ -138,7 +138,7 @@ class BrokenConnections:
         nursery.start_soon(self._reset_missed)
         while True:
             await self._fsm.wait_for_change(tasks=before.tasks)
-            await trio.sleep(_LOOK_S)
+            await trio.sleep(_POLL_S)
             after = self._fsm.state
             for node_id, addresses in _map_interrupted(before, after).items():
                 nursery.start_soon(self._reset_addresses, node_id, addresses)
@@ -156,19 +156,19 @@ class BrokenConnections:
             subnets = [each for node in ready for each in (node.subnet, node.subnet6)]
             of_nodes = [each for node in ready if node.subnet for each in node_addresses(node.subnet)]
             of_nodes += [gateway6(node.subnet6) for node in ready if node.subnet6]
-            await _try_reset(self._reset, "any", subnets, partial(_list_used, self._fsm, of_nodes))
+            await _try_reset(self._reset, "any", subnets, partial(_list_used_addresses, self._fsm, of_nodes))
 
     async def _reset_addresses(self, node_id: str, addresses: Collection[str]) -> None:
         for pause_s in _PAUSES_S:
             await trio.sleep(pause_s)
-            await _try_reset(self._reset, node_id, addresses, partial(_list_used, self._fsm))
+            await _try_reset(self._reset, node_id, addresses, partial(_list_used_addresses, self._fsm))
 
 
 async def reset_replaced_writers(fsm: StateMachine, node_id: str, reset: Reset) -> None:
     """Make one attempt to reset the connections to containers that volume failovers left behind on a node."""
     groups = (each for each in fsm.state.volume_groups.values() if each.promotion and each.promotion.former == node_id)
     if addresses := [address for group in groups for address in group.former_addresses]:
-        await _try_reset(reset, node_id, addresses, partial(_list_used, fsm))
+        await _try_reset(reset, node_id, addresses, partial(_list_used_addresses, fsm))
 
 
 async def _try_reset(reset: Reset, node_id: str, subnets: Collection[str | None], spared: Spared) -> None:
@@ -201,6 +201,6 @@ def _map_interrupted(before: State, after: State) -> dict[str, list[str]]:
     return found
 
 
-def _list_used(fsm: StateMachine, others: Collection[str] = ()) -> set[str]:
+def _list_used_addresses(fsm: StateMachine, others: Collection[str] = ()) -> set[str]:
     """Return the addresses that tasks currently have, plus `others`."""
     return {address for task in fsm.state.tasks.values() for address in task.addresses if address} | set(others)

@@ -14,7 +14,7 @@ from consensus.clock import SETTLED_S, Clock, Reading
 from consensus.log.features import COMPARED_AGES
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.quantity import duration_text
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -26,10 +26,10 @@ log = structlog.get_logger()
 
 SERVICE = "node.clock"
 PERIOD_S = 30.0
-LOOK_S = 2.0
+FAST_POLL_S = 2.0
 """The check interval while the clock is wrong, or has not been confirmed by a majority since startup."""
 _TIMEOUT_S = 1.0
-_MOST_ASKED = 5
+_MAX_PEERS = 5
 
 
 class ClockWatch:
@@ -66,7 +66,7 @@ class ClockWatch:
             nursery.start_soon(self._keep_alert)
             began_s = compared_s = trio.current_time()
             while True:
-                await trio.sleep(LOOK_S)
+                await trio.sleep(FAST_POLL_S)
                 now_s = trio.current_time()
                 is_new = not self._clock.is_confirmed and now_s < began_s + SETTLED_S
                 if is_new or self._clock.error_s or now_s >= compared_s + PERIOD_S:
@@ -78,7 +78,7 @@ class ClockWatch:
         if not self._was_synchronised and is_synchronised():
             self._was_synchronised = True
             self._clock.follow_machine()
-        peers = [each for each in dict.fromkeys(self._list_peers()) if each != self._node_id][:_MOST_ASKED]
+        peers = [each for each in dict.fromkeys(self._list_peers()) if each != self._node_id][:_MAX_PEERS]
         # Ask a single peer first, so that hundreds of nodes do not connect to all voters twice a minute.
         if self._clock.is_confirmed and any(map(self._clock.confirm, await self._ask(peers[:1]))):
             return
@@ -113,14 +113,14 @@ class ClockWatch:
     async def _keep_alert(self) -> None:
         logged = False
         while True:
-            await trio.sleep(LOOK_S)
+            await trio.sleep(FAST_POLL_S)
             state, error_s = self._fsm.state, self._clock.error_s
             if bool(error_s) != logged:
                 logged = not logged
                 log.warning("clock_wrong" if logged else "clock_right_again", ahead_s=round(error_s))
             if state.feature_level >= COMPARED_AGES and self._node_id in state.nodes:
                 problem = describe_error(self._node_id, self._clock.read()) if error_s else None
-                alert = match_alert(
+                alert = reconcile_alert(
                     state, AlertKind.CLOCK_WRONG, self._node_id, problem, self._clock.now_s(), refresh=False
                 )
                 await try_commands(self._proposer, alert)

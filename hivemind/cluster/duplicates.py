@@ -18,7 +18,7 @@ from msgspec import Struct
 from consensus import clock
 from consensus.log.errors import Unavailable
 from consensus.model.alert import AlertKind, Severity
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.replica.attempts import RETRY_S, try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -36,7 +36,7 @@ PROBE_TIMEOUT_S = 1.0
 """Probe timeout. It is well below the timeout of the connection whose handshake waits for the probe."""
 _CONFIRM_TIMEOUT_S = 0.5
 """Timeout for confirming the local state. It is below the time that a starting daemon waits for a rejection."""
-_SILENT_S = 10.0
+_PROBE_BACKOFF_S = 10.0
 """How long an address that did not respond is exempt from further probes."""
 
 
@@ -88,7 +88,7 @@ class DuplicateGuard:
         self._unreported: dict[str, str] = {}
         self._found = trio.Event()
         channel.serve(SERVICE, self._serve)
-        channel.refuse_duplicates(self.check, self._note)
+        channel.refuse_duplicates(self.check, self._on_duplicate)
 
     async def _serve(self, peer: str, body: object) -> str:
         return self._boot_id
@@ -100,7 +100,7 @@ class DuplicateGuard:
             if await self._has_other_daemon(node_id, address, claim):
                 # A clone whose settings have a fixed `advertise` claims the address of its original.
                 second = (source, claim.port) if claim.address == address else claim.address
-                code = DUPLICATE if await self._must_stay_out(node_id, claim) else NAME_IN_USE
+                code = DUPLICATE if await self._is_rejected_permanently(node_id, claim) else NAME_IN_USE
                 return Refused(code, describe_duplicate(node_id, address, second))
         member = self._members.get(node_id)
         if member is None or not member.is_live or member.endpoint == claim.address:
@@ -111,7 +111,7 @@ class DuplicateGuard:
         # Its daemon may be slow. If the node has moved, gossip declares the old address dead within seconds.
         return Refused(NAME_IN_USE, f"node {node_id} is still considered alive at {member.address}:{member.port}")
 
-    async def _must_stay_out(self, node_id: str, claim: Claim) -> bool:
+    async def _is_rejected_permanently(self, node_id: str, claim: Claim) -> bool:
         """Return whether the connecting daemon must be rejected permanently.
 
         Of two daemons, the one recorded in the replicated state stays. The local state is confirmed with the leader
@@ -147,13 +147,13 @@ class DuplicateGuard:
             # An older version lacks the service, and sends no claims either.
             if isinstance(error, PeerRefusal) and error.code == "unknown_service":
                 return True
-            self._probes[node_id, address] = _Probe(claim.boot_id, False, trio.current_time() + _SILENT_S)
+            self._probes[node_id, address] = _Probe(claim.boot_id, False, trio.current_time() + _PROBE_BACKOFF_S)
             return False
         if boot_id == claim.boot_id:
             self._probes[node_id, address] = _Probe(claim.boot_id, True, math.inf)
         return bool(boot_id != claim.boot_id)
 
-    def _note(self, node_id: str, fact: str) -> None:
+    def _on_duplicate(self, node_id: str, fact: str) -> None:
         self._unreported[node_id] = fact
         self._found.set()
 
@@ -176,4 +176,6 @@ class DuplicateGuard:
             f" ack {kind.id_of(node_id)}`. To keep it instead, see `hivemind help recovery`"
         )
         problem = Problem(Severity.WARNING, f"node/{node_id}", message)
-        return await try_commands(self._proposer, match_alert(self._fsm.state, kind, node_id, problem, clock.now_s()))
+        return await try_commands(
+            self._proposer, reconcile_alert(self._fsm.state, kind, node_id, problem, clock.now_s())
+        )

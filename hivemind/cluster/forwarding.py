@@ -22,7 +22,7 @@ BATCH_SERVICE = "raft.propose_batch"
 
 Batching pays off because a call costs both nodes more than an entry does.
 """
-MAX_PIECES = 1024
+MAX_CHUNKS = 1024
 BATCH_ENTRIES, BATCH_BYTES = 256, 512 * 1024
 LEADER_CHANGE_WAIT_S = 0.2
 """How long to wait for a new leader after a rejection.
@@ -88,12 +88,12 @@ def _read_request(body: Any) -> _Request:
         asked = msgspec.convert(body, _Request)
     except msgspec.ValidationError as error:
         raise PeerRefusal("not_leader", f"not a proposal: {error}") from error
-    if len(asked.pieces) > MAX_PIECES or any(len(piece) > MAX_ENTRY_BYTES for piece in asked.pieces):
-        raise PeerRefusal("not_leader", f"a proposal has at most {MAX_PIECES} pieces of {MAX_ENTRY_BYTES} bytes")
+    if len(asked.pieces) > MAX_CHUNKS or any(len(piece) > MAX_ENTRY_BYTES for piece in asked.pieces):
+        raise PeerRefusal("not_leader", f"a proposal has at most {MAX_CHUNKS} pieces of {MAX_ENTRY_BYTES} bytes")
     return asked
 
 
-class Forwarding:
+class ProposalForwarder:
     """Gets an entry's chunks committed: locally if this node is the leader, and otherwise through the leader."""
 
     def __init__(self, raft: RaftNode, calls: _Calls) -> None:

@@ -18,7 +18,7 @@ from consensus.commands import RewindTimes, RewindWaits
 from consensus.log.features import COMMANDS_SINCE
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.quantity import duration_text
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.future_times import AHEAD_S, find_future_s, list_future_s, restart_waits
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
@@ -28,7 +28,7 @@ from consensus.store.timestamps import list_rows
 
 log = structlog.get_logger()
 
-LOOK_S = 5.0
+POLL_S = 5.0
 SEARCH_S = 3600.0
 """Interval between scans, each of which reads all rows.
 
@@ -42,7 +42,7 @@ async def watch_future_times(clock: Clock, fsm: StateMachine, proposer: Proposer
     """Scan periodically for future timestamps while this node is the leader. Runs until cancelled."""
     due_s, searched = -math.inf, None
     while True:
-        await trio.sleep(LOOK_S)
+        await trio.sleep(POLL_S)
         basis = clock.steps, fsm.state.feature_level
         if not leads() or fsm.state.feature_level < COMMANDS_SINCE[RewindTimes]:
             due_s = -math.inf
@@ -60,7 +60,7 @@ async def _search(clock: Clock, fsm: StateMachine, proposer: Proposer) -> float:
     now_s = clock.now_s()
     future_s = await trio.to_thread.run_sync(find_future_s, fsm.state, now_s)
     problem = _describe(max(future_s) - now_s) if future_s else None
-    for command in match_alert(fsm.state, AlertKind.FUTURE_TIMESTAMPS, "", problem, now_s, refresh=False):
+    for command in reconcile_alert(fsm.state, AlertKind.FUTURE_TIMESTAMPS, "", problem, now_s, refresh=False):
         if not (await try_command(proposer, command)).is_answered:
             return 0.0
     return ALERT_SEARCH_S if future_s else SEARCH_S

@@ -36,7 +36,7 @@ def load(data_dir: Path) -> list[KnownPeer]:
         return []
 
 
-class PeerKeeper:
+class KnownPeersWriter:
     """Rewrites the known-peers file whenever the addresses in the replicated state change.
 
     Args:

@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from consensus import durable
-from consensus.clock import DOUBTED_PAUSE_S, LEAP_S, Clock, Record
+from consensus.clock import LEAP_S, UNTRUSTED_CLOCK_POLL_S, Clock, Record
 
 log = structlog.get_logger()
 
@@ -38,7 +38,7 @@ async def save(data_dir: Path, clock: Clock) -> None:
         log.info("last_time_not_kept", reason=str(error))
 
 
-async def keep(data_dir: Path, clock: Clock) -> None:
+async def save_periodically(data_dir: Path, clock: Clock) -> None:
     """Save the clock's record periodically, and soon after a jump or a change in trust. Runs until cancelled."""
 
     def summarize() -> object:
@@ -48,4 +48,4 @@ async def keep(data_dir: Path, clock: Clock) -> None:
         saved, due_s = summarize(), trio.current_time() + PERIOD_S
         await save(data_dir, clock)
         while trio.current_time() < due_s and summarize() == saved:  # noqa: ASYNC110 - threads change the clock, too
-            await trio.sleep(DOUBTED_PAUSE_S)
+            await trio.sleep(UNTRUSTED_CLOCK_POLL_S)

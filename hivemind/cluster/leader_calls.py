@@ -16,7 +16,7 @@ from hivemind.peer.channel import PeerChannel
 from runtime.peers.errors import PeerError, PeerRefusal, PeerUnreachable
 
 RELAY_SERVICE = "relay"
-LAST_ANSWERS_S = 0.05
+FORMER_LEADER_GRACE_S = 0.05
 """How long to keep waiting for a former leader. After a planned transfer, its responses are still in flight."""
 
 
@@ -83,4 +83,4 @@ class LeaderCalls:
             seen = await self._raft.wait_leadership(seen)
             for scope, node_id in self._called.items():
                 if seen.leader_id not in (None, node_id):
-                    scope.deadline = min(scope.deadline, trio.current_time() + LAST_ANSWERS_S)
+                    scope.deadline = min(scope.deadline, trio.current_time() + FORMER_LEADER_GRACE_S)

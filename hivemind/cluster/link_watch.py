@@ -21,7 +21,7 @@ from consensus.commands import AnyCommand, MarkUnreachable
 from consensus.log.features import PARTIAL_PARTITIONS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import ConditionKind, Node, NodeStatus
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.raft import RaftError, RaftNode
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
@@ -36,9 +36,9 @@ log = structlog.get_logger()
 
 PROBE_SERVICE = "links.probe"
 POLL_S = 2.0
-LASTING_S = 10.0
+MIN_BROKEN_S = 10.0
 """How long a link must stay broken to count. This is longer than reconnecting or finding a relay takes."""
-_LASTING_WITHOUT_GOSSIP_S = 30.0
+_EXTRA_DELAY_WITHOUT_GOSSIP_S = 30.0
 """Extra delay, on top of `lost_after_s`, before marking a node unreachable if gossip does not consider it alive.
 
 Such a node is usually declared lost first.
@@ -103,14 +103,14 @@ class LinkWatch:
             if state.feature_level < PARTIAL_PARTITIONS:
                 continue
             broken = {link for link in raft.list_broken_links() if all(each in state.nodes for each in link)}
-            lasting = {link for link, age_s in links.update(broken, now_s).items() if age_s >= LASTING_S}
+            lasting = {link for link, age_s in links.update(broken, now_s).items() if age_s >= MIN_BROKEN_S}
             ready = (node for node in state.nodes.values() if node.status is NodeStatus.READY)
             silent_s = silences.update(((each.id, each.boot_id) for each in ready if not raft.responds(each.id)), now_s)
             commands: list[AnyCommand] = [*self._mark_nodes(state, silent_s)]
             # The alert of the previous leader stays until this one has had time to confirm it.
-            if lasting or (not broken and now_s >= began_s + LASTING_S):
+            if lasting or (not broken and now_s >= began_s + MIN_BROKEN_S):
                 problem = describe_links(state, lasting) if lasting else None
-                commands += match_alert(state, AlertKind.LINK_BROKEN, "", problem, clock.now_s())
+                commands += reconcile_alert(state, AlertKind.LINK_BROKEN, "", problem, clock.now_s())
             await try_commands(self._proposer, commands)
             if now_s >= next_move_s and should_move(state, raft.node_id, lasting):
                 await self._move_leadership(broken)
@@ -121,8 +121,8 @@ class LinkWatch:
             if node.conditions and node.condition(ConditionKind.UNREACHABLE):
                 if self._raft.responds(node.id):
                     yield MarkUnreachable(node.id, "")
-            elif (age_s := silent_s.get((node.id, node.boot_id), 0.0)) >= LASTING_S and (
-                self._is_alive(node.id) or age_s >= self._lost_after_s + _LASTING_WITHOUT_GOSSIP_S
+            elif (age_s := silent_s.get((node.id, node.boot_id), 0.0)) >= MIN_BROKEN_S and (
+                self._is_alive(node.id) or age_s >= self._lost_after_s + _EXTRA_DELAY_WITHOUT_GOSSIP_S
             ):
                 yield MarkUnreachable(node.id, _describe_unreachable(node, self._raft.node_id))
 

@@ -16,7 +16,7 @@ from runtime.network.overlay.plan import gateway
 from runtime.waiting import wait_first
 
 PERIOD_S = 0.5
-_MISSES = 4
+_MAX_MISSED_PINGS = 4
 """The number of consecutive missed pings after which a machine counts as powered off."""
 _OFF_PERIOD_S = 3.0
 
@@ -68,13 +68,13 @@ class LostMachines:
         """Run until cancelled."""
         while True:
             nodes, began_s = self._fsm.state.nodes, trio.current_time()
-            addresses = {node.id: gateway(str(node.subnet)) for node in self._list_doubted(self._fsm.state)}
+            addresses = {node.id: gateway(str(node.subnet)) for node in self._list_suspects(self._fsm.state)}
             answered = await self._ping(list(addresses.values()), PERIOD_S) if addresses else ()
             self._misses = {
                 node_id: 0 if address in answered else self._misses.get(node_id, 0) + 1
                 for node_id, address in addresses.items()
             }
-            off = frozenset(node_id for node_id, misses in self._misses.items() if misses >= _MISSES)
+            off = frozenset(node_id for node_id, misses in self._misses.items() if misses >= _MAX_MISSED_PINGS)
             if off != self.off:
                 self.off = off
                 self._changed.set()
@@ -89,7 +89,7 @@ class LostMachines:
                 # A silent node outside the overlay is never pinged.
                 await trio.sleep_until(began_s + PERIOD_S)
 
-    def _list_doubted(self, state: State) -> list[Node]:
+    def _list_suspects(self, state: State) -> list[Node]:
         """Return the other nodes on the overlay that are lost or silent."""
         silent = self._silent.find() if _is_in_overlay(state.nodes.get(self._node_id)) else ()
         nodes = (*self._list_lost(state), *(node for node in map(state.nodes.get, silent) if node is not None))

@@ -137,7 +137,7 @@ class CpuCounters:
             return {}
 
 
-class LastLines:
+class LogTailReader:
     """Reads the last lines of a task's log from the node that runs it. Implements `Deps.last_lines`."""
 
     def __init__(self, gateway: ContainerGateway) -> None:

@@ -36,7 +36,7 @@ NOTIFY_AFTER_S = 20.0
 _POLL_S = 1.0
 
 
-class _Loss(Struct, frozen=True):
+class _QuorumLoss(Struct, frozen=True):
     """An ongoing loss of quorum.
 
     `silent` are the nodes that gossip does not consider alive. `since_s` is on the event loop's clock.
@@ -69,9 +69,9 @@ class QuorumWatch:
         self._members = members
         self._explain_address = explain_address
         self._restart_grace_s = restart_grace_s
-        self._loss: _Loss | None = None
+        self._loss: _QuorumLoss | None = None
         self._polled = trio.Event()
-        self._observed: tuple[State, _Loss, State] | None = None
+        self._observed: tuple[State, _QuorumLoss, State] | None = None
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -82,7 +82,7 @@ class QuorumWatch:
             began_s = trio.current_time()
             try:
                 while seen.leader_id is None:
-                    self._publish(self._judge(trio.current_time() - began_s))
+                    self._publish(self._evaluate(trio.current_time() - began_s))
                     with trio.move_on_after(_POLL_S):
                         seen = await self._raft.wait_leadership(seen)
             finally:
@@ -122,7 +122,7 @@ class QuorumWatch:
         """Wait for the next poll while quorum is lost, or for quorum to return."""
         await self._polled.wait()
 
-    def _publish(self, loss: _Loss | None) -> None:
+    def _publish(self, loss: _QuorumLoss | None) -> None:
         if loss is None and self._loss is None:
             return
         if loss is None:
@@ -134,7 +134,7 @@ class QuorumWatch:
         self._polled.set()
         self._polled = trio.Event()
 
-    def _judge(self, leaderless_s: float) -> _Loss | None:
+    def _evaluate(self, leaderless_s: float) -> _QuorumLoss | None:
         raft, state, before = self._raft, self._fsm.state, self._loss
         if raft.node_id not in state.nodes or (before is None and leaderless_s < SHOW_AFTER_S):
             return None
@@ -159,7 +159,7 @@ class QuorumWatch:
         )
         alive = {name for name, view in self._members.views().items() if view.state is MemberState.ALIVE}
         silent = frozenset(state.nodes.keys() - alive - {raft.node_id})
-        return _Loss(alert, silent, trio.current_time() if before is None else before.since_s)
+        return _QuorumLoss(alert, silent, trio.current_time() if before is None else before.since_s)
 
     def _lacks_majority(self, missing: Sequence[str]) -> bool:
         return bool(missing) and 2 * len(missing) >= len(self._raft.voters)
@@ -201,7 +201,7 @@ def describe_missing(node_id: str, missing: Sequence[str], voters: int) -> str:
     )
 
 
-def _add_loss(state: State, loss: _Loss, node_id: str) -> State:
+def _add_loss(state: State, loss: _QuorumLoss, node_id: str) -> State:
     """Return `state` with the lost-quorum alert added and the silent nodes marked unreachable.
 
     They are not marked lost, because without a quorum nothing is rescheduled and no volume fails over.

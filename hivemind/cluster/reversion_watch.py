@@ -8,20 +8,20 @@ import trio
 from consensus.commands import ReportReversion
 from consensus.log.features import COMPARED_AGES
 from consensus.raft import RaftNode
-from consensus.replica.attempts import insist
+from consensus.replica.attempts import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 
 log = structlog.get_logger()
 
-_LOOK_S = 2.0
+_POLL_S = 2.0
 
 
 async def report_reversions(raft: RaftNode, fsm: StateMachine, proposer: Proposer) -> None:
     """Log each reversion that Raft detects, and record it in the cluster state. Runs until cancelled."""
     while True:
-        await trio.sleep(_LOOK_S)
+        await trio.sleep(_POLL_S)
         for node_id, evidence in raft.take_reversions().items():
             log.warning("node_went_back", node=node_id, evidence=evidence)
             if fsm.state.feature_level >= COMPARED_AGES:
-                await insist(proposer, ReportReversion(node_id, evidence))
+                await retry_until_committed(proposer, ReportReversion(node_id, evidence))

@@ -13,7 +13,7 @@ import trio
 
 from hivemind.cluster.addresses import AddressBook
 from hivemind.peer.identity import Identity
-from hivemind.peer.join import meet
+from hivemind.peer.join import identify_peer
 from membership import Address, Membership, Peer
 from runtime.peers.errors import PeerError
 
@@ -72,7 +72,7 @@ class SeedSearch:
 
     async def _ask(self, address: Address) -> None:
         try:
-            met = await meet(address, node_id=self._identity.node_id)
+            met = await identify_peer(address, node_id=self._identity.node_id)
         except PeerError as error:
             log.debug("seed_not_reached", address=address, reason=str(error))
             return

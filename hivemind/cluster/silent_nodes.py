@@ -61,12 +61,12 @@ class SilentNodes:
             for node_id, boot_id in self._silent_boots.items()
             if (member := members.get(node_id)) is not None
             and _read_boot(member) != boot_id
-            and (now_s < member.state_since_s + SETTLE_S or self._is_awaited(node_id, member))
+            and (now_s < member.state_since_s + SETTLE_S or self._is_rejoining(node_id, member))
         }
         self._silent_boots = settling | away
         return frozenset(self._silent_boots)
 
-    def _is_awaited(self, node_id: str, member: Member) -> bool:
+    def _is_rejoining(self, node_id: str, member: Member) -> bool:
         """Return whether the node's new daemon has not reached a leader yet."""
         node = self._fsm.state.nodes.get(node_id)
         return node is not None and node.holds_tasks and node.boot_id != _read_boot(member)

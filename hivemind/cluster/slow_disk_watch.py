@@ -17,7 +17,7 @@ import trio
 from consensus import clock
 from consensus.log.features import PARTIAL_PARTITIONS
 from consensus.model.alert import AlertKind, Severity
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -29,14 +29,14 @@ SLOW_S = 0.25
 
 At this speed, the fsyncs of an election take longer than the election timeout.
 """
-LASTING_S = 30.0
+PROBE_SERIES_S = 30.0
 """How long all probes must be slow to raise the alert, or fast to resolve it."""
 _POLL_S = 2.0
 _KIND = AlertKind.DISK_SLOW
 
 
 async def time_sync(folder: Path, threads: trio.CapacityLimiter) -> float:
-    """Return how many seconds a small write and fsync take in `folder`, capped at `LASTING_S`.
+    """Return how many seconds a small write and fsync take in `folder`, capped at `PROBE_SERIES_S`.
 
     `threads` limits how many probe threads a hung disk can block.
     """
@@ -47,7 +47,7 @@ async def time_sync(folder: Path, threads: trio.CapacityLimiter) -> float:
             os.fdatasync(file.fileno())
 
     began_s = trio.current_time()
-    with trio.move_on_after(LASTING_S):
+    with trio.move_on_after(PROBE_SERIES_S):
         try:
             await trio.to_thread.run_sync(write, abandon_on_cancel=True, limiter=threads)
         except OSError as error:
@@ -96,11 +96,11 @@ class SlowDiskWatch:
                     await self._report(describe_disk(self._node_id, fastest_s))
 
     async def _probe_series(self, *, slow: bool) -> float | None:
-        """Probe for `LASTING_S`, and return the shortest probe duration.
+        """Probe for `PROBE_SERIES_S`, and return the shortest probe duration.
 
         All probes must be slow if `slow` is set, and fast otherwise. Return None as soon as one is not.
         """
-        end_s, times_s = trio.current_time() + LASTING_S, []
+        end_s, times_s = trio.current_time() + PROBE_SERIES_S, []
         while trio.current_time() < end_s:
             times_s.append(await self._probe())
             if (times_s[-1] >= SLOW_S) != slow:
@@ -109,7 +109,9 @@ class SlowDiskWatch:
         return min(times_s)
 
     async def _report(self, problem: Problem | None) -> None:
-        await try_commands(self._proposer, match_alert(self._fsm.state, _KIND, self._node_id, problem, clock.now_s()))
+        await try_commands(
+            self._proposer, reconcile_alert(self._fsm.state, _KIND, self._node_id, problem, clock.now_s())
+        )
 
 
 def describe_disk(node_id: str, sync_s: float) -> Problem:

@@ -26,7 +26,7 @@ from consensus.replica.state_machine import StateMachine
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.stream import PeerStream
 from runtime.peers.errors import PeerError, PeerRefusal
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
 
@@ -35,7 +35,7 @@ WRONG_STATE_SERVICE = "state.doubt"
 STATE_SERVICE = "state.take"
 PERIOD_S = 10.0
 LOCAL_PERIOD_S = 1.0
-_ANSWER_TIMEOUT_S = 5.0
+_RESPONSE_TIMEOUT_S = 5.0
 _TRANSFER_TIMEOUT_S = 2.0
 _RETRY_S = 1.0
 _CHUNK_BYTES = 256 * 1024
@@ -57,7 +57,7 @@ class _StateRequest(Struct, frozen=True):
     at_least: int
 
 
-def differing(fingerprints: Mapping[str, bytes], voters: Sequence[str], leader_id: str) -> dict[str, str]:
+def find_diverged_nodes(fingerprints: Mapping[str, bytes], voters: Sequence[str], leader_id: str) -> dict[str, str]:
     """Map each node with a wrong fingerprint to a node that has the correct state.
 
     `fingerprints` is keyed by node id, and must include the leader.
@@ -142,7 +142,7 @@ class StateCheck:
                 nursery.start_soon(self._ask, node_id, index, fingerprints)
         fingerprints[self._raft.node_id] = own
         self._checked = index
-        for node_id, source in differing(fingerprints, self._raft.voters, self._raft.node_id).items():
+        for node_id, source in find_diverged_nodes(fingerprints, self._raft.voters, self._raft.node_id).items():
             log.critical("state_differs", node=node_id, index=index, source=source)
             if node_id == self._raft.node_id:
                 self._start_replacing(_WrongState(index, source))
@@ -151,7 +151,7 @@ class StateCheck:
 
     async def _ask(self, node_id: str, index: int, fingerprints: dict[str, bytes]) -> None:
         try:
-            fingerprint = await self._channel.call(node_id, CHECKPOINT_SERVICE, index, timeout_s=_ANSWER_TIMEOUT_S)
+            fingerprint = await self._channel.call(node_id, CHECKPOINT_SERVICE, index, timeout_s=_RESPONSE_TIMEOUT_S)
         except PeerError as error:
             log.debug("checkpoint_not_answered", node=node_id, reason=str(error))
             return
@@ -161,7 +161,7 @@ class StateCheck:
     async def _notify(self, node_id: str, wrong: _WrongState) -> None:
         try:
             body = msgspec.to_builtins(wrong)
-            await self._channel.call(node_id, WRONG_STATE_SERVICE, body, timeout_s=_ANSWER_TIMEOUT_S)
+            await self._channel.call(node_id, WRONG_STATE_SERVICE, body, timeout_s=_RESPONSE_TIMEOUT_S)
         except PeerError as error:
             log.warning("doubt_not_told", node=node_id, reason=str(error))
 
@@ -169,7 +169,7 @@ class StateCheck:
         """Return this node's fingerprint at the log index in `body`, after applying it, or None if there is none."""
         if not isinstance(body, int):
             raise PeerRefusal("invalid", "expected an index")
-        with trio.move_on_after(_ANSWER_TIMEOUT_S):
+        with trio.move_on_after(_RESPONSE_TIMEOUT_S):
             await self._fsm.watch.wait_for(body)
         # A state that is about to be replaced must not have a vote.
         return None if self._wrong is not None else self._fsm.checkpoints.get(body)
@@ -186,7 +186,7 @@ class StateCheck:
         wanted = msgspec.convert(request, _StateRequest)
         if self._wrong is not None:
             raise PeerRefusal("unavailable", "this node's own state is wrong")
-        with trio.move_on_after(_ANSWER_TIMEOUT_S) as scope:
+        with trio.move_on_after(_RESPONSE_TIMEOUT_S) as scope:
             await self._raft.wait_applied(wanted.at_least)
         if scope.cancelled_caught:
             raise PeerRefusal("unavailable", f"this node has not applied entry {wanted.at_least} yet")
@@ -210,7 +210,7 @@ class StateCheck:
                 else:
                     attempt += 1
                     log.error("state_not_replaced", attempt=attempt, reason="no other node could send its state")
-                    note_problem("state_not_replaced", "no other node could send its state")
+                    record_problem("state_not_replaced", "no other node could send its state")
                     await trio.sleep(_RETRY_S)
             self._replace = trio.Event()
 

@@ -19,11 +19,11 @@ from consensus.commands import TaskReport
 from consensus.log.entry import CommandId
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health
-from consensus.replica.state_machine import StateMachine, Written
+from consensus.replica.state_machine import StateMachine, WrittenRows
 from consensus.store.state import State
 from hivemind.cluster.silent_nodes import SilentNodes
 
-LOOK_S = 0.25
+POLL_S = 0.25
 
 
 def with_observations(state: State, node_id: str, reports: Mapping[str, TaskReport], heard: Set[str]) -> State:
@@ -100,7 +100,7 @@ class TrafficReplica(StateMachine):
         replica.on_touch(self._follow_apps)
         replica.on_write(self._follow_rows)
         # Repeated commands write nothing, but have an index that someone may wait for.
-        replica.on_answer(lambda *_: self._mirror())
+        replica.on_outcome(lambda *_: self._mirror())
         self._mirror()
 
     def _is_mirroring(self) -> bool:
@@ -123,7 +123,7 @@ class TrafficReplica(StateMachine):
             self._mirror()
             self._touch(apps)
 
-    def _follow_rows(self, rows: Written | None) -> None:
+    def _follow_rows(self, rows: WrittenRows | None) -> None:
         if self._is_mirroring():
             self._mirror()
             self._notify_written(rows)
@@ -134,13 +134,13 @@ class TrafficReplica(StateMachine):
         self._has_started = True
         try:
             while True:
-                await self._wait_for_doubts()
+                await self._wait_for_suspect_nodes()
                 with self._observing():
-                    await self._weigh_doubts()
+                    await self._route_around_suspect_nodes()
         finally:
             self._has_started = self._is_observing = False
 
-    async def _wait_for_doubts(self) -> None:
+    async def _wait_for_suspect_nodes(self) -> None:
         self._doubts = trio.Event()
         if self._is_mirroring():
             async with trio.open_nursery() as nursery:
@@ -187,9 +187,9 @@ class TrafficReplica(StateMachine):
             if (now := (self._replica.index, reports, heard)) != seen:
                 seen = now
                 self._publish(with_observations(state, self._node_id, reports, heard))
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
 
-    async def _weigh_doubts(self) -> None:
+    async def _route_around_suspect_nodes(self) -> None:
         seen = None
         while True:
             state = self._replica.state
@@ -199,7 +199,7 @@ class TrafficReplica(StateMachine):
             if (now := (self._replica.index, silent, serving)) != seen:
                 seen, heard = now, set(state.nodes) - silent - serving
                 self._publish(with_observations(with_last_resorts(state, serving), self._node_id, {}, heard))
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
 
     def _publish(self, state: State) -> None:
         """Replace the state, and notify the listeners that anything may have changed."""

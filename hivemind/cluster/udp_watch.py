@@ -14,13 +14,13 @@ from consensus import clock
 from consensus.log.features import UDP_ALERTS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import Node
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from membership import Health
 
-LASTING_S = 30.0
+ALERT_AFTER_S = 30.0
 _POLL_S = 5.0
 _MIN_FALLBACKS = 5
 
@@ -37,12 +37,12 @@ async def watch_udp(node_id: str, fsm: StateMachine, proposer: Proposer, read_he
         # Only a direct acknowledgement over UDP records a round trip.
         if health.rtt_counts != working.rtt_counts or len(fsm.state.nodes) == 1:
             working, since_s, problem = health, now_s, None
-        elif fallbacks >= _MIN_FALLBACKS and now_s >= since_s + LASTING_S:
+        elif fallbacks >= _MIN_FALLBACKS and now_s >= since_s + ALERT_AFTER_S:
             problem = _describe(node)
         else:
             since_s = since_s if fallbacks else now_s
             continue
-        await try_commands(proposer, match_alert(fsm.state, AlertKind.UDP_BLOCKED, node_id, problem, clock.now_s()))
+        await try_commands(proposer, reconcile_alert(fsm.state, AlertKind.UDP_BLOCKED, node_id, problem, clock.now_s()))
 
 
 def _describe(node: Node) -> Problem:

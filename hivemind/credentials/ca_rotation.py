@@ -21,10 +21,10 @@ from consensus.model.cluster import CaLink, CaRotation, Cluster, NextCa
 from consensus.outcomes import Refusal, refuse_level
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.credentials.identity_keeper import IdentityKeeper
-from hivemind.credentials.renewal import sign_again
+from hivemind.credentials.identity_keeper import IdentityStore
+from hivemind.credentials.renewal import reissue_certificate
 from hivemind.credentials.sealing import MemberKeys
-from hivemind.credentials.token_keys import derive_lasting_key
+from hivemind.credentials.token_keys import derive_fingerprint_key
 from hivemind.peer.ca import ClusterCA, fingerprint, load_certificate
 from hivemind.peer.channel import PeerChannel
 from runtime.peers.errors import CertificateInvalid, PeerError, PeerRefusal
@@ -32,7 +32,7 @@ from runtime.peers.errors import CertificateInvalid, PeerError, PeerRefusal
 log = structlog.get_logger()
 
 SERVICE = "ca.follow"
-KEPT_LINKS = 3
+MAX_CA_LINKS = 3
 """The number of cross-signed links to earlier CAs that are kept.
 
 A client that has missed more rotations than this must be given the new CA by hand.
@@ -46,7 +46,7 @@ def plan_step(cluster: Cluster, keys: MemberKeys, ready: list[str], now_s: float
     Raises CertificateInvalid.
     """
     ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *keys.all)
-    lasting = derive_lasting_key(ca.key_pem.encode())
+    lasting = derive_fingerprint_key(ca.key_pem.encode())
     rotation = cluster.ca_rotation or CaRotation(step=0, lasting_key_sealed=keys.seal(lasting))
     certificate_pem, key_sealed = cluster.ca_certificate_pem, cluster.ca_key_sealed
     if rotation.is_done:
@@ -62,7 +62,7 @@ def plan_step(cluster: Cluster, keys: MemberKeys, ready: list[str], now_s: float
         # Re-encrypt with the current member key. Nodes use whichever member key decrypts the CA's key, and the member
         # key may have been rotated since.
         certificate_pem, key_sealed = rotation.next.certificate_pem, keys.seal(keys.unseal(rotation.next.key_sealed))
-        rotation = replace(rotation, next=None, links=(link, *rotation.links)[:KEPT_LINKS])
+        rotation = replace(rotation, next=None, links=(link, *rotation.links)[:MAX_CA_LINKS])
     return StepCaRotation(
         rotation=replace(rotation, step=rotation.step + 1),
         certificate_pem=certificate_pem,
@@ -86,7 +86,7 @@ class CaRotator:
 
     def __init__(
         self,
-        keeper: IdentityKeeper,
+        keeper: IdentityStore,
         fsm: StateMachine,
         proposer: UserProposer,
         channel: PeerChannel,
@@ -113,18 +113,18 @@ class CaRotator:
         state, needed = self._fsm.state, COMMANDS_SINCE[StepCaRotation]
         if state.feature_level < needed:
             raise KeyRoundRefused(refuse_level(state.feature_level, needed).message)
-        ready = await self._ask_all()
+        ready = await self._wait_for_all_nodes()
         while True:
             cluster = self._fsm.state.cluster
             assert cluster is not None, "a cluster with a feature level is founded"
             command = await trio.to_thread.run_sync(plan_step, cluster, self._keys, ready, self._now_s())
             if isinstance(outcome := (await self._proposer.propose(command)).outcome, Refusal):
                 raise KeyRoundRefused(f"the CA is not replaced yet: {outcome.message}; repeat the command")
-            ready = await self._ask_all()
+            ready = await self._wait_for_all_nodes()
             if command.rotation.is_done:
                 return fingerprint(load_certificate(command.certificate_pem.decode()))
 
-    async def _ask_all(self) -> list[str]:
+    async def _wait_for_all_nodes(self) -> list[str]:
         """Wait until every node has applied the current rotation step, and return their IDs.
 
         Raises KeyRoundRefused.
@@ -156,7 +156,7 @@ class CaRotator:
             raise PeerRefusal("invalid", f"expected an index: {error}") from error
         await self._fsm.watch.wait_past(index - 1)
         try:
-            await self._follow()
+            await self._apply_current_step()
         except (CertificateInvalid, OSError) as error:
             raise PeerRefusal("unavailable", str(error)) from error
         return {}
@@ -165,10 +165,10 @@ class CaRotator:
         """Apply rotation steps to this node's identity until cancelled. Raises CertificateInvalid or OSError."""
         while True:
             cluster = self._fsm.state.cluster
-            await self._follow()
+            await self._apply_current_step()
             await self._fsm.wait_for_change(cluster=cluster)
 
-    async def _follow(self) -> None:
+    async def _apply_current_step(self) -> None:
         async with self._changing:
             cluster, identity = self._fsm.state.cluster, self._keeper.identity
             if cluster is None or cluster.ca_rotation is None or cluster.ca_step < identity.ca_step:
@@ -179,7 +179,7 @@ class CaRotator:
                 changed = await self._keeper.change(
                     ca_step=cluster.ca_step,
                     ca_pems=trusted,
-                    certificate_pem=sign_again(identity, cluster, self._now_s()),
+                    certificate_pem=reissue_certificate(identity, cluster, self._now_s()),
                     earlier_fingerprints=(*identity.earlier_fingerprints, *dropped),
                 )
                 self._channel.use(changed)

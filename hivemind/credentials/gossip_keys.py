@@ -37,28 +37,28 @@ class GossipKeys:
         keys = self._membership.keyring.keys
         if key not in keys and len(keys) >= MAX_KEYS:
             raise deps.KeyRoundRefused(f"a keyring holds at most {MAX_KEYS} keys: remove one first")
-        await self._round(KeyOperation.INSTALL, key)
+        await self._change_on_all_members(KeyOperation.INSTALL, key)
         return fingerprint(key)
 
     async def use(self, fingerprint: str) -> None:
-        await self._round(KeyOperation.USE, self._key(fingerprint))
+        await self._change_on_all_members(KeyOperation.USE, self._key(fingerprint))
 
     async def remove(self, fingerprint: str) -> None:
-        await self._round(KeyOperation.REMOVE, self._key(fingerprint))
+        await self._change_on_all_members(KeyOperation.REMOVE, self._key(fingerprint))
 
     async def rotate(self) -> str:
-        await self._make_room()
+        await self._prepare_rotation()
         new = secrets.token_bytes(KEY_BYTES)
         old = self._membership.keyring.keys
         # Finish even if the client disconnects, so that no old key is left installed. Each round has its own timeout.
         with trio.CancelScope(shield=True):
             await self.install(new)
-            await self._round(KeyOperation.USE, new)
+            await self._change_on_all_members(KeyOperation.USE, new)
             for key in old:
-                await self._round(KeyOperation.REMOVE, key)
+                await self._change_on_all_members(KeyOperation.REMOVE, key)
         return fingerprint(new)
 
-    async def _make_room(self) -> None:
+    async def _prepare_rotation(self) -> None:
         """Check that all members respond, and if the keyring is full, remove an unused key.
 
         Raises KeyRoundIncomplete.
@@ -72,7 +72,7 @@ class GossipKeys:
         keys, used = self._membership.keyring.keys, {ring[0] for ring in found.rings.values()}
         unused = [key for key in keys if fingerprint(key) not in used]
         if len(keys) >= MAX_KEYS and unused:
-            await self._round(KeyOperation.REMOVE, unused[-1])
+            await self._change_on_all_members(KeyOperation.REMOVE, unused[-1])
 
     def _key(self, wanted: str) -> bytes:
         for key in self._membership.keyring.keys:
@@ -80,16 +80,16 @@ class GossipKeys:
                 return key
         raise deps.KeyUnknown(f"there is no gossip key {wanted!r} on this node")
 
-    async def _round(self, operation: KeyOperation, key: bytes) -> None:
+    async def _change_on_all_members(self, operation: KeyOperation, key: bytes) -> None:
         removed = self._removed()
         with trio.CancelScope(shield=True):
             report = await self._membership.change_keys(operation, key, timeout_s=ROUND_TIMEOUT_S, without=removed)
         if not report.complete:
             error = deps.KeyRoundIncomplete if report.begun else deps.KeyRoundRefused
-            raise error(_summary(operation, key, report))
+            raise error(_describe_failed_round(operation, key, report))
 
 
-def _summary(operation: KeyOperation, key: bytes, report: KeyReport) -> str:
+def _describe_failed_round(operation: KeyOperation, key: bytes, report: KeyReport) -> str:
     failed = "; ".join(f"{name}: {reason}" for name, reason in report.failed.items())
     done = f", done at {', '.join(report.rings)}" if report.rings else ""
     return f"{operation.name.lower()} of gossip key {fingerprint(key)} failed at {failed}{done}"

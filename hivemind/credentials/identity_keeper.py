@@ -12,7 +12,7 @@ from hivemind.peer.identity import Identity
 from membership import Keyring
 
 
-class IdentityKeeper:
+class IdentityStore:
     """Serialises updates to this node's identity file. `identity` is the latest version written to disk."""
 
     def __init__(self, identity: Identity, data_dir: Path) -> None:

@@ -26,9 +26,9 @@ from consensus.model.node import NodeStatus
 from consensus.outcomes import Refusal, refuse_level
 from consensus.queries import sealed
 from consensus.replica.proposer import UserProposer
-from consensus.replica.state_machine import StateMachine, Written
+from consensus.replica.state_machine import StateMachine, WrittenRows
 from hivemind.credentials.data_keys import new_data_key
-from hivemind.credentials.identity_keeper import IdentityKeeper
+from hivemind.credentials.identity_keeper import IdentityStore
 from hivemind.credentials.sealing import MemberKeys, fingerprint, seal, unseal
 from hivemind.peer.channel import PeerChannel
 from runtime.peers.errors import PeerError, PeerRefusal
@@ -37,7 +37,7 @@ log = structlog.get_logger()
 
 ADD_SERVICE = "member_key.add"
 FETCH_SERVICE = "member_key.fetch"
-KEPT = 8
+MAX_MEMBER_KEYS = 8
 _TIMEOUT_S = 5.0
 _RETRY_S = 5.0
 
@@ -58,7 +58,7 @@ class MemberKeyRotation:
 
     def __init__(
         self,
-        keeper: IdentityKeeper,
+        keeper: IdentityStore,
         fsm: StateMachine,
         proposer: UserProposer,
         channel: PeerChannel,
@@ -86,8 +86,8 @@ class MemberKeyRotation:
             raise KeyRoundRefused(refuse_level(state.feature_level, needed).message)
         key = secrets.token_bytes(SecretBox.KEY_SIZE)
         # First check that all nodes respond, because the key of a failed attempt would evict an older key.
-        await self._ask_all(FETCH_SERVICE, {})
-        await self._ask_all(ADD_SERVICE, {"keys": [key]})
+        await self._call_all_nodes(FETCH_SERVICE, {})
+        await self._call_all_nodes(ADD_SERVICE, {"keys": [key]})
         state, old = self._fsm.state, self._keeper.identity.member_keys
         successors = {}
         for value in [value for row in sealed.list_rows(state) for value in sealed.list_values(row)]:
@@ -102,10 +102,10 @@ class MemberKeyRotation:
             raise KeyRoundRefused(outcome.message)
         # Switch now instead of waiting for `run`: the caller may encrypt new secrets next, and the old key must not be
         # able to decrypt them.
-        await self.in_step()
+        await self.sync_member_key()
         return fingerprint(key)
 
-    async def _ask_all(self, service: str, body: Any) -> None:
+    async def _call_all_nodes(self, service: str, body: Any) -> None:
         """Call `service` on all nodes, and raise KeyRoundRefused if any call fails.
 
         Nodes that are lost or have left are skipped. They fetch the key when they return.
@@ -143,34 +143,34 @@ class MemberKeyRotation:
             identity = self._keeper.identity
             others = dict.fromkeys((*keys, *identity.other_member_keys))
             others.pop(identity.member_key, None)
-            if (kept := tuple(others)[: KEPT - 1]) != identity.other_member_keys:
+            if (kept := tuple(others)[: MAX_MEMBER_KEYS - 1]) != identity.other_member_keys:
                 await self._keeper.change(other_member_keys=kept)
 
     async def run(self) -> None:
         """Keep this node's member key in sync with the replicated state, until cancelled."""
-        self._fsm.on_write(self._note_written)
+        self._fsm.on_write(self._on_state_written)
         try:
             while True:
                 self._written = trio.Event()
-                if await self.in_step():
+                if await self.sync_member_key():
                     await self._written.wait()
                 else:
                     with trio.move_on_after(_RETRY_S):
                         await self._written.wait()
         finally:
-            self._fsm.off_write(self._note_written)
+            self._fsm.off_write(self._on_state_written)
 
-    def _note_written(self, written: Written | None) -> None:
+    def _on_state_written(self, written: WrittenRows | None) -> None:
         if written is None or ("cluster", "") in written:
             self._written.set()
 
-    async def in_step(self) -> bool:
+    async def sync_member_key(self) -> bool:
         """Switch to the member key that the replicated state needs, fetching it from peers if necessary.
 
         Returns False if no reachable member has it.
         """
         cluster = self._fsm.state.cluster
-        if cluster is None or await self._use(cluster.ca_key_sealed):
+        if cluster is None or await self._activate_key_for(cluster.ca_key_sealed):
             return True
         for node_id in sorted(self._fsm.state.nodes):
             if node_id == self._keeper.identity.node_id:
@@ -180,11 +180,11 @@ class MemberKeyRotation:
                 await self._add(msgspec.convert(answer, _Keys).keys)
             except (PeerError, msgspec.ValidationError) as error:
                 log.info("member_key_not_fetched", node=node_id, reason=str(error))
-            if await self._use(cluster.ca_key_sealed):
+            if await self._activate_key_for(cluster.ca_key_sealed):
                 return True
         return False
 
-    async def _use(self, value: bytes) -> bool:
+    async def _activate_key_for(self, value: bytes) -> bool:
         """Make the key that decrypts `value` the active key. Return False if this node does not have it."""
         async with self._changing:
             keys = self._keeper.identity.member_keys

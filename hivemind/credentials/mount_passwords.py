@@ -17,7 +17,7 @@ from consensus.store import lookups
 
 log = structlog.get_logger()
 
-CHECK_S = 10.0
+POLL_INTERVAL_S = 10.0
 
 
 class MountPasswordSealer:
@@ -43,7 +43,7 @@ class MountPasswordSealer:
                     await self._seal_all()
                 except ConsensusError as error:
                     log.info("mount_passwords_not_sealed", reason=str(error))
-            await trio.sleep(CHECK_S)
+            await trio.sleep(POLL_INTERVAL_S)
 
     async def _seal_all(self) -> None:
         state = self._fsm.state

@@ -19,13 +19,18 @@ from consensus.store import lookups
 from consensus.store.state import State
 from runtime import oom_scores
 from runtime.engine.errors import LoginUnavailable
-from runtime.engine.registry_login import RegistryLogin, best_place, place_of, usual_username
+from runtime.engine.registry_login import (
+    RegistryLogin,
+    default_username,
+    find_longest_prefix,
+    normalize_registry_prefix,
+)
 
 HELPER_TIMEOUT_S = 10.0
 _IDENTITY_TOKEN = "<token>"
 """The user name that a helper returns when the secret is an identity token."""
 
-_SERVERS = {"docker.io": "https://index.docker.io/v1/"}
+_HELPER_SERVER_NAMES = {"docker.io": "https://index.docker.io/v1/"}
 """The registries that helpers know by a name other than their host name."""
 
 
@@ -65,33 +70,33 @@ class ClusterLogins:
             logins = map(state.secrets.__getitem__, state.find(lookups.REGISTRY_LOGINS, home))
             # If several secrets cover the same registry prefix, the newest wins.
             secrets = {
-                place_of(secret.host): secret
+                normalize_registry_prefix(secret.host): secret
                 for secret in sorted(logins, key=lambda secret: secret.updated_at_s)
                 if secret.host is not None
             }
-            if (place := best_place(image, secrets)) is not None:
-                return self._of_secret(state, place, secrets[place])
-        place = best_place(image, self._helpers)
-        return None if place is None else await _ask_helper(place, self._helpers[place])
+            if (place := find_longest_prefix(image, secrets)) is not None:
+                return self._read_secret_login(state, place, secrets[place])
+        place = find_longest_prefix(image, self._helpers)
+        return None if place is None else await _run_credential_helper(place, self._helpers[place])
 
-    def _of_secret(self, state: State, place: str, secret: Secret) -> RegistryLogin:
+    def _read_secret_login(self, state: State, place: str, secret: Secret) -> RegistryLogin:
         try:
             password = self._open_value(state, secret.name, secret.version).decode().rstrip("\r\n")
         except (SecretUnavailable, UnicodeDecodeError) as error:
             reason = str(error) if isinstance(error, SecretUnavailable) else "its value is not text"
             raise LoginUnavailable(f"no credentials for {place}: secret {secret.name!r}: {reason}") from None
-        username = secret.username or usual_username(place)
+        username = secret.username or default_username(place)
         return RegistryLogin(place=place, username=username, password=password, source=f"secret {secret.name!r}")
 
 
-async def _ask_helper(place: str, name: str) -> RegistryLogin:
+async def _run_credential_helper(place: str, name: str) -> RegistryLogin:
     """Get the credentials for the registry prefix `place` from the helper `name`. Raises LoginUnavailable."""
     program = f"docker-credential-{name}"
     try:
         with trio.fail_after(HELPER_TIMEOUT_S):
             answer = await trio.run_process(
                 oom_scores.unprotected([program, "get"]),
-                stdin=_SERVERS.get(place, place.partition("/")[0]).encode(),
+                stdin=_HELPER_SERVER_NAMES.get(place, place.partition("/")[0]).encode(),
                 capture_stdout=True,
                 stderr=subprocess.DEVNULL,
                 check=False,

@@ -15,20 +15,20 @@ import trio
 from consensus import clock
 from consensus.model.cluster import Cluster
 from consensus.replica.state_machine import StateMachine
-from hivemind.credentials.identity_keeper import IdentityKeeper
+from hivemind.credentials.identity_keeper import IdentityStore
 from hivemind.peer.ca import CERTIFICATE_LIFETIME_S, KNOWN_PAST_S, ClusterCA, make_csr
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from runtime.peers.errors import CertificateInvalid
-from runtime.supervision.problems import end_problem, note_problem
+from runtime.supervision.problems import end_problem, record_problem
 
 log = structlog.get_logger()
 
-CHECK_S = 10.0
+POLL_INTERVAL_S = 10.0
 RETRY_S = 3600.0
 
 
-def sign_again(identity: Identity, cluster: Cluster, now_s: float) -> str:
+def reissue_certificate(identity: Identity, cluster: Cluster, now_s: float) -> str:
     """Sign a new certificate for the node, and return it in PEM. Raises CertificateInvalid."""
     ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *identity.member_keys)
     # Never shorten the validity. If the current clock is behind, the certificate must stay valid once it is corrected.
@@ -37,7 +37,7 @@ def sign_again(identity: Identity, cluster: Cluster, now_s: float) -> str:
     return ca.sign(request, identity.node_id, now_s=now_s, lifetime_s=end_s - now_s, any_clock=True)
 
 
-class Renewal:
+class CertificateRenewer:
     """Renews this node's certificate before it expires.
 
     Args:
@@ -48,7 +48,7 @@ class Renewal:
 
     def __init__(
         self,
-        keeper: IdentityKeeper,
+        keeper: IdentityStore,
         fsm: StateMachine,
         channel: PeerChannel,
         *,
@@ -69,20 +69,20 @@ class Renewal:
         while True:
             cluster, identity, now_s = self._fsm.state.cluster, self._keeper.identity, self._now_s()
             # A joining node has only its machine's clock, which may already be corrected while cluster time is not.
-            is_early = identity.is_early(min(now_s, max(KNOWN_PAST_S, now_s + clock.CLOCK.error_s)))
+            is_early = identity.is_not_yet_valid(min(now_s, max(KNOWN_PAST_S, now_s + clock.CLOCK.error_s)))
             is_due = is_early or (identity.renew_due(now_s) and self._is_reliable())
             if cluster is not None and is_due and cluster.ca_step == identity.ca_step:
                 try:
                     await self.renew(cluster)
                 except (CertificateInvalid, OSError) as error:
                     log.error("certificate_not_renewed", reason=str(error))
-                    note_problem("certificate_not_renewed", str(error), again_s=RETRY_S)
+                    record_problem("certificate_not_renewed", str(error), again_s=RETRY_S)
                     await trio.sleep(RETRY_S)
                 else:
                     end_problem("certificate_not_renewed")
-            await trio.sleep(CHECK_S)
+            await trio.sleep(POLL_INTERVAL_S)
 
     async def renew(self, cluster: Cluster) -> None:
         """Sign, store and start using a new certificate. Raises CertificateInvalid or OSError."""
-        certificate_pem = sign_again(self._keeper.identity, cluster, self._now_s())
+        certificate_pem = reissue_certificate(self._keeper.identity, cluster, self._now_s())
         self._channel.use(await self._keeper.change(certificate_pem=certificate_pem))

@@ -17,7 +17,7 @@ class SecretValues:
 
     def seal(self, value: bytes, namespace: str, name: str, version: int) -> SealedValue:
         """Encrypt `value` as one version of a secret. `name` must not include the namespace."""
-        return self._keys.seal(value, _bound_to(namespace, name, version))
+        return self._keys.seal(value, _make_associated_data(namespace, name, version))
 
     def open(self, state: State, name: str, version: int) -> bytes:
         """Decrypt one version of a secret. `name` is its key in `state.secrets`.
@@ -30,7 +30,7 @@ class SecretValues:
             raise SecretUnavailable(f"there is no secret {name!r}")
         if found is None:
             raise SecretUnavailable(f"secret {name!r} has no version {version}")
-        bound_to = _bound_to(secret.namespace, short(name), version)
+        bound_to = _make_associated_data(secret.namespace, short(name), version)
         try:
             return self._keys.open(state, found.sealed, found.data_key, bound_to)
         except CryptoError as error:
@@ -40,5 +40,5 @@ class SecretValues:
             ) from error
 
 
-def _bound_to(namespace: str, name: str, version: int) -> bytes:
+def _make_associated_data(namespace: str, name: str, version: int) -> bytes:
     return f"{namespace}/{name}/{version}".encode()

@@ -25,7 +25,7 @@ from hivemind.credentials.sealing import MemberKeys
 
 log = structlog.get_logger()
 
-CHECK_S = 600.0
+POLL_INTERVAL_S = 600.0
 
 
 class TokenKeys:
@@ -51,12 +51,12 @@ class TokenKeys:
             return None
         return self._unseal(sealed)
 
-    def of_fingerprints(self) -> bytes:
+    def get_fingerprint_key(self) -> bytes:
         """Return the secret key for fingerprints. It is derived from the first CA's key, and never changes."""
         cluster = self._cluster()
         if cluster.ca_rotation is not None:
             return self._unseal(cluster.ca_rotation.lasting_key_sealed)
-        return derive_lasting_key(self._unseal(cluster.ca_key_sealed))
+        return derive_fingerprint_key(self._unseal(cluster.ca_key_sealed))
 
     def _unseal(self, sealed: bytes) -> bytes:
         plain = self._unsealed.get(sealed)
@@ -70,7 +70,7 @@ class TokenKeys:
         return plain
 
 
-def derive_lasting_key(ca_key_pem: bytes) -> bytes:
+def derive_fingerprint_key(ca_key_pem: bytes) -> bytes:
     return hashlib.blake2b(ca_key_pem, person=b"fingerprints").digest()
 
 
@@ -108,7 +108,7 @@ class TokenKeyRotation:
             cluster = self._fsm.state.cluster
             if cluster is not None and self._leads() and is_due(cluster, self._now_s(), self._lifetime_s):
                 await self._rotate(cluster)
-            await trio.sleep(CHECK_S)
+            await trio.sleep(POLL_INTERVAL_S)
 
     async def _rotate(self, cluster: Cluster) -> None:
         command = RotateTokenKey(

@@ -26,9 +26,9 @@ from importlib.resources.abc import Traversable
 from msgspec.structs import replace
 
 from api.deps import StaticFile
-from hivemind.dashboard.linked import linked
+from hivemind.dashboard.linked import bundle_modules
 
-_TYPES = {
+_CONTENT_TYPES = {
     "html": "text/html; charset=utf-8",
     "css": "text/css; charset=utf-8",
     "js": "text/javascript; charset=utf-8",
@@ -46,12 +46,14 @@ def static_files() -> Mapping[str, StaticFile]:
     that it imports.
     """
     served = dict(_read(files(__name__).joinpath("static"), "/"))
-    app = linked({path: file.body.decode() for path, file in served.items() if path.endswith(".js")}, "/app.js")
+    app = bundle_modules({path: file.body.decode() for path, file in served.items() if path.endswith(".js")}, "/app.js")
     served["/app.js"] = replace(served["/app.js"], body=app.encode())
     digest = hashlib.sha256(b"".join(served[path].body for path in sorted(served))).hexdigest()[:12]
     folder = f"assets/{digest}"
     names = re.findall(r'\bpath: "([a-z-]*)"', served["/pages.js"].body.decode())
-    document = StaticFile(_document(served["/index.html"].body.decode(), app, folder), _TYPES["html"], app=True)
+    document = StaticFile(
+        _render_index(served["/index.html"].body.decode(), app, folder), _CONTENT_TYPES["html"], app=True
+    )
     return {
         **served,
         **{f"/{folder}{path}": replace(file, lasting=True) for path, file in served.items() if path != "/index.html"},
@@ -60,7 +62,7 @@ def static_files() -> Mapping[str, StaticFile]:
     }
 
 
-def _document(page: str, app: str, folder: str) -> bytes:
+def _render_index(page: str, app: str, folder: str) -> bytes:
     """Rewrite index.html to load its files from `folder`, and to preload the libraries that `app` imports."""
     page = re.sub(r'(href|src)="(style|vendor|start|app)', rf'\1="{folder}/\2', page)
     libraries = re.findall(r'^import .* from "\./(.*)";$', app, re.MULTILINE)
@@ -73,5 +75,5 @@ def _read(folder: Traversable, path: str) -> Iterator[tuple[str, StaticFile]]:
         if file.is_dir():
             yield from _read(file, f"{path}{file.name}/")
         else:
-            served, kind = path + file.name, _TYPES[file.name.rpartition(".")[2]]
+            served, kind = path + file.name, _CONTENT_TYPES[file.name.rpartition(".")[2]]
             yield served, StaticFile(file.read_bytes(), kind, framed=served == "/terminal/frame.html")

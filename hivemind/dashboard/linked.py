@@ -17,7 +17,7 @@ _EXPORT = re.compile(r"^export (?=(?:async )?(?:function|const|class) (\w+))", r
 _LIBRARIES = "/vendor/"
 
 
-def linked(scripts: Mapping[str, str], entry: str) -> str:
+def bundle_modules(scripts: Mapping[str, str], entry: str) -> str:
     """Bundle `entry` and everything that it imports into one module, to be served at the path of `entry`.
 
     Each module becomes a function that returns its exports. The functions run in import order, as modules do in a
@@ -41,7 +41,7 @@ def linked(scripts: Mapping[str, str], entry: str) -> str:
                 name = f"$library{len(libraries)}"
                 libraries.append(f'import * as {name} from "{_relative(path, entry)}";\n')
             else:
-                function = _function(path, scripts[path], lambda one: name_of(one, (*importers, path)))
+                function = _wrap_module(path, scripts[path], lambda one: name_of(one, (*importers, path)))
                 name = f"$module{len(functions)}"
                 functions.append(f"// {path}\nconst {name} = {function};\n")
             names[path] = name
@@ -55,7 +55,7 @@ def _relative(path: str, to: str) -> str:
     return f"./{posixpath.relpath(path, posixpath.dirname(to))}"
 
 
-def _function(path: str, text: str, name_of: Callable[[str], str]) -> str:
+def _wrap_module(path: str, text: str, name_of: Callable[[str], str]) -> str:
     """Wrap a module in an immediately invoked function that returns its exports.
 
     `name_of` returns the name of the constant that holds another module's exports.

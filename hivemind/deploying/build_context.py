@@ -17,8 +17,8 @@ from typing import Any, cast
 from msgspec import Struct
 
 from api.formats import text_files
-from api.formats.compose.loader.built_images import MARKER
-from api.formats.detection.recipe import IGNORED
+from api.formats.compose.loader.built_images import GENERATED_MARKER
+from api.formats.detection.recipe import DEFAULT_DOCKERIGNORE
 from consensus.model.path_patterns import PatternError
 from hivemind.deploying.errors import InvalidInput
 from runtime.builds.added_dockerfile import add_dockerfile
@@ -27,10 +27,10 @@ from runtime.builds.ignore_rules import IGNORE_FILE, IgnoreRules
 from runtime.folders import read_entries
 from runtime.portable_files import make_relative, translate_mode
 
-PIECE_BYTES = 256 * 1024
+CHUNK_BYTES = 256 * 1024
 
 
-class Context(Struct, frozen=True, kw_only=True):
+class BuildContext(Struct, frozen=True, kw_only=True):
     """A Docker build context: a directory, its Dockerfile and its ignore rules.
 
     Attributes:
@@ -93,7 +93,7 @@ class Context(Struct, frozen=True, kw_only=True):
     def write(self, write: Callable[[bytes], None]) -> None:
         """Pass the tar archive to `write` in chunks. Raises OSError, and any error from `write`."""
         sink = cast(Any, _Sink(write))
-        with tarfile.open(fileobj=sink, mode="w|", bufsize=PIECE_BYTES, format=tarfile.PAX_FORMAT) as tar:
+        with tarfile.open(fileobj=sink, mode="w|", bufsize=CHUNK_BYTES, format=tarfile.PAX_FORMAT) as tar:
             # Start with a plain directory entry. Builders inspect the first header to distinguish an archive from a
             # Dockerfile, and recognise only the simplest kind.
             top = tarfile.TarInfo("./")
@@ -199,7 +199,7 @@ def find_dockerfile(folder: Path, dockerfile: str | None = None) -> Path:
     return path
 
 
-def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | None = None) -> Context:
+def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | None = None) -> BuildContext:
     """Return the build context in `folder`.
 
     As in compose files, `dockerfile` is relative to it. Raises InvalidInput.
@@ -207,8 +207,10 @@ def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | N
     if not folder.is_dir():
         raise InvalidInput(f"{folder}: expected the directory with the files of the image")
     if inline is not None:
-        ignored = _read_rules(folder / IGNORE_FILE, more=IGNORED if inline.startswith(MARKER) else "")
-        return Context(folder=folder, dockerfile="Dockerfile.inline", added=inline.encode(), ignored=ignored)
+        ignored = _read_rules(
+            folder / IGNORE_FILE, more=DEFAULT_DOCKERIGNORE if inline.startswith(GENERATED_MARKER) else ""
+        )
+        return BuildContext(folder=folder, dockerfile="Dockerfile.inline", added=inline.encode(), ignored=ignored)
     path = find_dockerfile(folder, dockerfile)
     if not path.is_file():
         raise InvalidInput(f"{path}: there is no such Dockerfile")
@@ -220,10 +222,10 @@ def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | N
         # Builders read UTF-8 only.
         name, data = f"{path.name}.utf8", text_files.decode_file(data).encode()
     elif not is_outside and not ignored.ignores(name):
-        return Context(folder=folder, dockerfile=name, added=None, ignored=ignored)
+        return BuildContext(folder=folder, dockerfile=name, added=None, ignored=ignored)
     elif "/" in name:
         name = f"{path.name}.outside"
-    return Context(folder=folder, dockerfile=name, added=data, ignored=ignored)
+    return BuildContext(folder=folder, dockerfile=name, added=data, ignored=ignored)
 
 
 def _read_rules(*paths: Path, more: str = "") -> IgnoreRules:

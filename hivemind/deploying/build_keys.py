@@ -16,17 +16,19 @@ from hivemind.deploying.events import DeployWarning, Report
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
 
-PREBUILD = "build the image elsewhere, push it to a registry, and replace `build` with `image`"
+PREBUILD_ADVICE = "build the image elsewhere, push it to a registry, and replace `build` with `image`"
 _MAX_KEY_BYTES = 16 * 1024
 
 
 def check_keys(place: str, given: Mapping[str, Any], project: Project) -> None:
     """Raise InvalidInput for build keys that need privileges or the user's machine, or that Compose rejects."""
     if given.get("privileged"):
-        raise InvalidInput(f"{place}.privileged: nodes run no privileged build steps; remove it, or {PREBUILD}")
+        raise InvalidInput(f"{place}.privileged: nodes run no privileged build steps; remove it, or {PREBUILD_ADVICE}")
     for entitlement in given.get("entitlements") or ():
         if entitlement != "network.host":
-            raise InvalidInput(f"{place}.entitlements: nodes do not grant {entitlement}; remove it, or {PREBUILD}")
+            raise InvalidInput(
+                f"{place}.entitlements: nodes do not grant {entitlement}; remove it, or {PREBUILD_ADVICE}"
+            )
         if given.get("network") != "host":
             raise InvalidInput(f"{place}.entitlements: nodes grant network.host only to all steps; add `network: host`")
     for i, secret in enumerate(given.get("secrets") or ()):

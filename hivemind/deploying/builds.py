@@ -19,20 +19,20 @@ from api.formats.compose.loader.built_images import is_remote, name_image
 from api.formats.compose.loader.references import has_reference
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from consensus.model.stack_build import SECRETS_ARGUMENT
-from hivemind.deploying.build_context import Context, read_context
+from hivemind.deploying.build_context import BuildContext, read_context
 from hivemind.deploying.build_keys import check_keys, list_ignored, parse_options, read_credentials
-from hivemind.deploying.clones import Clones
+from hivemind.deploying.clones import GitClones
 from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import BuildStarted, DeployWarning, Report
 from hivemind.deploying.image_build import run_build
-from hivemind.deploying.services import list_needed
+from hivemind.deploying.services import list_with_dependencies
 from runtime.builds.base_images import list_context_sources, list_needed_images, list_open_arguments, replace_images
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
 
-_NOT_BUILT = f"sha256:{'0' * 64}"
+_PLACEHOLDER_DIGEST = f"sha256:{'0' * 64}"
 
 
 class ServiceBuild(Struct, frozen=True, kw_only=True):
@@ -48,12 +48,12 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
     service: str
     image: str
     tags: list[str]
-    context: Context
+    context: BuildContext
     source: str
     bases: list[str]
     options: dict[str, Any]
     always: bool
-    named: dict[str, Context]
+    named: dict[str, BuildContext]
     read_credentials: Callable[[], dict[str, Any]]
     advice: str = ""
 
@@ -92,7 +92,7 @@ def list_builds(
         if given := defined[name].get("build"):
             for image in (name_image(project.name, name, defined[name]), *(given.get("tags") or ())):
                 builders.setdefault(tagged(image), name)
-    clones = Clones(stack, report)
+    clones = GitClones(stack, report)
     builds: dict[str, ServiceBuild] = {}
     waiting, seen = deque(defined if services is None else services), set[str]()
     while waiting:
@@ -108,7 +108,9 @@ def list_builds(
 def _sort_builds(builds: Sequence[ServiceBuild], services: Mapping[str, Any]) -> list[ServiceBuild]:
     """Order builds by base image, then by `depends_on`, then by file order. Raises InvalidInput for a cycle."""
     left, done = list(builds), list[ServiceBuild]()
-    needs = {build.service: set(list_needed(services, [build.service])) - {build.service} for build in builds}
+    needs = {
+        build.service: set(list_with_dependencies(services, [build.service])) - {build.service} for build in builds
+    }
     while left:
         missing, later = {name for build in left for name in build.names}, {build.service for build in left}
         ready = [build for build in left if missing.isdisjoint(build.bases)]
@@ -122,7 +124,7 @@ def _sort_builds(builds: Sequence[ServiceBuild], services: Mapping[str, Any]) ->
 
 
 def _read_build(
-    project: Project, name: str, clones: Clones, report: Report, build_args: Mapping[str, str]
+    project: Project, name: str, clones: GitClones, report: Report, build_args: Mapping[str, str]
 ) -> ServiceBuild | None:
     """Return the build of the service `name`; None if it has none. Raises DeployError."""
     service = project.document["services"][name]
@@ -207,7 +209,7 @@ def _parse_named_contexts(
     return images, folders
 
 
-def _read_named_context(place: str, address: str, sources: Sequence[str], clones: Clones) -> Context:
+def _read_named_context(place: str, address: str, sources: Sequence[str], clones: GitClones) -> BuildContext:
     """Return the context for an additional folder or repository, of which the Dockerfile uses `sources`.
 
     Raises DeployError.
@@ -227,7 +229,7 @@ def find_outdated(
 
     With `again`, yield all of them. `builds` must be in the order that `list_builds` returns.
     """
-    held = _fetch_held(connection) if builds else {}
+    held = _fetch_available_images(connection) if builds else {}
     digests = {name: row["digest"] for name, row in held.items()}
     outdated: set[str] = set()
     for build in builds:
@@ -240,7 +242,7 @@ def find_outdated(
 
 def build_all(connection: Connection, builds: Collection[ServiceBuild], report: Report) -> None:
     """Build the images in order, running identical builds only once. Raises DeployError if a build fails."""
-    digests = {name: row["digest"] for name, row in _fetch_held(connection).items()}
+    digests = {name: row["digest"] for name, row in _fetch_available_images(connection).items()}
     groups: dict[str, list[ServiceBuild]] = {}
     for build in builds:
         groups.setdefault(json.dumps([build.source, build.options, build.bases], sort_keys=True), []).append(build)
@@ -255,7 +257,7 @@ def build_all(connection: Connection, builds: Collection[ServiceBuild], report: 
         digests |= dict.fromkeys(map(tagged, images), digest)
 
 
-def _fetch_held(connection: Connection) -> dict[str, Any]:
+def _fetch_available_images(connection: Connection) -> dict[str, Any]:
     """Return the namespace's images that are available on a reachable node, by name."""
     rows = fetch_all_rows(connection, "/images/held", "images")
     # Older daemons return no status.
@@ -274,7 +276,7 @@ def add_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Proj
         if service.get("build"):
             image = name_image(project.name, name, service)
             service = {key: value for key, value in service.items() if key != "build"}
-            service["image"] = f"{image}@{_NOT_BUILT}" if tagged(image) in not_built else image
+            service["image"] = f"{image}@{_PLACEHOLDER_DIGEST}" if tagged(image) in not_built else image
             if service.get("pull_policy") == "build":
                 del service["pull_policy"]
         services[name] = service
@@ -285,4 +287,4 @@ def mark_unbuilt_images(plan: Mapping[str, Any]) -> None:
     """Replace the placeholder digests from `add_images` with "(to be built)" in a dry-run response, in place."""
     for field in (field for change in plan["objects"] for field in change.get("fields") or ()):
         if field["new"] is not None:
-            field["new"] = field["new"].replace(f"@{_NOT_BUILT}", " (to be built)")
+            field["new"] = field["new"].replace(f"@{_PLACEHOLDER_DIGEST}", " (to be built)")

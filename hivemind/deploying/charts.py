@@ -13,7 +13,7 @@ from hivemind.client.address import path_part
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import Report, ignore
-from hivemind.deploying.input_files import URLS, download, read
+from hivemind.deploying.input_files import URL_PREFIXES, download, read
 from hivemind.deploying.sops import Keyring
 
 
@@ -75,7 +75,7 @@ def load_values(file: str, keyring: Keyring | None = None) -> dict[str, Any]:
     from consensus.model.expansion import TooLarge
 
     try:
-        data = download(file, "--values") if file.startswith(URLS) else read(Path(file))
+        data = download(file, "--values") if file.startswith(URL_PREFIXES) else read(Path(file))
         values = go_yaml.load(decode_file((keyring or Keyring.from_environment()).open(Path(file), data))) or {}
     except OSError as error:
         raise InvalidInput(f"--values: {file}: {error.strerror}") from error

@@ -18,8 +18,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.pipeline import is_ref
-from consensus.model.urls import without_login
-from hivemind.deploying.build_context import Context, find_dockerfile, read_context
+from consensus.model.urls import without_credentials
+from hivemind.deploying.build_context import BuildContext, find_dockerfile, read_context
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.events import CloneStarted, OutputLine, Report
 from hivemind.interruptible import run_interruptible
@@ -52,7 +52,7 @@ def parse_source(address: str) -> GitSource:
         url = f"https://{url}"
     if login := re.match("https?://([^/]*)@", url):
         user, _, password = login[1].partition(":")
-        url, fields["login"] = without_login(url), f"{unquote(user)}:{unquote(password)}"
+        url, fields["login"] = without_credentials(url), f"{unquote(user)}:{unquote(password)}"
     check_url(url, ("https", "http", "ssh", "git"))
     if _ARCHIVE.search(url):
         raise CheckoutFailed("expected a directory or a git repository, got an archive: unpack it first")
@@ -72,7 +72,7 @@ def parse_source(address: str) -> GitSource:
     return GitSource(url=url, **fields)
 
 
-class Clones:
+class GitClones:
     """The Git clones of one deploy. Services that use the same commit share a clone.
 
     The clones are deleted when the ExitStack `stack` closes.
@@ -83,7 +83,7 @@ class Clones:
         self._stack = stack
         self._made: dict[GitSource, tuple[Path, str]] = {}
 
-    def read_context(self, place: str, build: Mapping[str, Any]) -> tuple[Context, str]:
+    def read_context(self, place: str, build: Mapping[str, Any]) -> tuple[BuildContext, str]:
         """Clone a service's build context, and return it with a string identifying its commit and clone options.
 
         Raises DeployError.
@@ -99,23 +99,23 @@ class Clones:
             scratch = self._stack.enter_context(tempfile.TemporaryDirectory(prefix="hivemind-clone-"))
             self._made[whole] = _clone(f"{place}.context", whole, Path(scratch).resolve() / "files", self._report)
         root, commit = self._made[whole]
-        folder = _confine(root, root / source.directory.lstrip("/"), f"{place}.context")
+        folder = _resolve_inside_clone(root, root / source.directory.lstrip("/"), f"{place}.context")
         if not folder.is_dir():
             raise InvalidInput(f"{place}.context: the repository has no directory {source.directory!r}")
         name, inline = build.get("dockerfile") or "Dockerfile", build.get("dockerfile_inline")
-        _confine(root, folder / ".dockerignore", f"{place}.context")
+        _resolve_inside_clone(root, folder / ".dockerignore", f"{place}.context")
         dockerfile = None
         if inline is None:
             dockerfile = find_dockerfile(folder, name)
-            _confine(root, dockerfile, f"{place}.dockerfile")
-            _confine(root, Path(f"{dockerfile}.dockerignore"), f"{place}.dockerfile")
+            _resolve_inside_clone(root, dockerfile, f"{place}.dockerfile")
+            _resolve_inside_clone(root, Path(f"{dockerfile}.dockerignore"), f"{place}.dockerfile")
             if not dockerfile.is_file():
                 raise InvalidInput(f"{place}.dockerfile: the repository has no file {name!r} in the context")
         context = read_context(folder, None if dockerfile is None else str(dockerfile), inline=inline)
         return context, f"{commit} {source.directory} {source.submodules} {source.lfs} {source.keeps_git}"
 
 
-def _confine(root: Path, path: Path, place: str) -> Path:
+def _resolve_inside_clone(root: Path, path: Path, place: str) -> Path:
     """Resolve symlinks in `path`. Raises InvalidInput if the result is outside the clone at `root`."""
     try:
         found = path.resolve()

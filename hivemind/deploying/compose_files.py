@@ -37,11 +37,11 @@ def resolve_stack(name: str) -> str:
     if "." not in name:
         return name
     from api.formats.compose.loader.errors import ComposeError
-    from api.formats.compose.loader.loading import find_name
+    from api.formats.compose.loader.loading import find_project_name
 
     try:
         if files := list_default_files(os.environ) if name == "." else [Path(name)]:
-            return find_name(files, read=read, environment=os.environ)
+            return find_project_name(files, read=read, environment=os.environ)
     except ComposeError as error:
         raise InvalidInput(str(error)) from None
     if not is_application_folder(Path.cwd()):

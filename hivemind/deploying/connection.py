@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 
-_PAGE = 1000
+_PAGE_SIZE = 1000
 T = TypeVar("T")
 
 
@@ -47,7 +47,7 @@ async def collect_rows(
     rows: list[dict[str, Any]] = []
     offset: int | None = 0
     while offset is not None:
-        data = await client.get(path, limit=_PAGE, offset=offset, **query)
+        data = await client.get(path, limit=_PAGE_SIZE, offset=offset, **query)
         rows += data[key]
         look(data)
         offset = data["pagination"]["next_offset"]

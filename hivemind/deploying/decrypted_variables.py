@@ -15,10 +15,10 @@ from msgspec.structs import replace
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import Project
-from consensus.model.secret_references import SHORTEST
+from consensus.model.secret_references import MIN_SECRET_LENGTH
 from hivemind.deploying.sops import Keyring
 
-_TAKES_REFERENCES = re.compile(
+_PATHS_ALLOWING_REFERENCES = re.compile(
     r"x-(?!hivemind)|(secrets|configs)\..+\.content$"
     r"|services\..+\.(command|entrypoint|environment|env|labels|healthcheck\.test)($|[.\[])"
 )
@@ -37,7 +37,7 @@ def add_decrypted(project: Project, folder: Path, contents: Mapping[Path, bytes]
     commands = [word for each in services for key in ("command", "entrypoint") for word in each.get(key) or ()]
     needed, in_command_lines = set(), set()
     for place, text in project.interpolated:
-        if not _TAKES_REFERENCES.match(place) or (".labels" in place and "traefik." in place + text):
+        if not _PATHS_ALLOWING_REFERENCES.match(place) or (".labels" in place and "traefik." in place + text):
             needed.update(_VARIABLE.findall(text))
         elif place.endswith((".command", ".entrypoint")):
             in_command_lines.update(_VARIABLE.findall(text))
@@ -49,7 +49,7 @@ def add_decrypted(project: Project, folder: Path, contents: Mapping[Path, bytes]
             continue
         for name, value in _list_values(project, data, keyring.decrypted.get(path, [])):
             keyring.on_value(value)
-            is_built = len(value) >= SHORTEST and _contains(builds, value)
+            is_built = len(value) >= MIN_SECRET_LENGTH and _contains(builds, value)
             if is_built:
                 warnings.append(f"the decrypted variable {name} is part of a build, which does not keep it secret")
             # A service's env file may define a different variable with the same name as a project variable.

@@ -16,7 +16,7 @@ import trio
 
 from hivemind.client.address import path_part
 from hivemind.exception_groups import first_error
-from runtime.volumes.archive import PIECE_BYTES
+from runtime.volumes.archive import CHUNK_BYTES
 from runtime.volumes.folder_entries import describe_file
 from runtime.volumes.folder_plan import INDEX, Entry, FolderIndex, SyncReport, is_within
 
@@ -68,7 +68,7 @@ async def send_edits(
 
     def pack(write: Write) -> None:
         with (
-            io.BufferedWriter(_Pipe(write), PIECE_BYTES) as sink,
+            io.BufferedWriter(_Pipe(write), CHUNK_BYTES) as sink,
             gzip.GzipFile(fileobj=cast(BinaryIO, sink), mode="wb", compresslevel=1) as packed,
             tarfile.open(fileobj=packed, mode="w|") as tar,
         ):

@@ -34,11 +34,11 @@ if TYPE_CHECKING:
 
 ALL_NODES = "*"
 """Used in place of a node ID for a volume of type `folder`, which exists on all nodes."""
-_CLEANUP_S = 30.0
-_NAMED_FILES = 10
+_CLEANUP_TIMEOUT_S = 30.0
+_MAX_LISTED_FILES = 10
 
 
-class Edits(Struct, frozen=True):
+class FolderEdits(Struct, frozen=True):
     """The differences between a local folder and its volume."""
 
     folder: Folder
@@ -60,11 +60,11 @@ def check_choices(project: Project, choices: ConflictChoices) -> None:
     """Raise InvalidInput if an --overwrite or --keep path is unrelated to every mounted folder."""
     for option, paths in (("--overwrite", choices.overwrite), ("--keep", choices.keep)):
         for path in paths:
-            if not any(_relate([path], folder) for folder in project.folders.values()):
+            if not any(_list_overlapping_paths([path], folder) for folder in project.folders.values()):
                 raise InvalidInput(f"{option}: expected a path of the project that is in a volume, got {path}")
 
 
-def _relate(paths: Sequence[Path], folder: Folder) -> list[str]:
+def _list_overlapping_paths(paths: Sequence[Path], folder: Folder) -> list[str]:
     """Return the local `paths` that overlap with `folder`, made relative to it."""
     top, related = Path(os.path.abspath(folder.path)), []
     for path in (Path(os.path.abspath(each)) for each in paths):
@@ -80,7 +80,7 @@ def _relate(paths: Sequence[Path], folder: Folder) -> list[str]:
 
 async def compare_folders(
     client: Client, project: Project, homes: Mapping[str, str | None], choices: ConflictChoices, report: Report
-) -> dict[str, Edits]:
+) -> dict[str, FolderEdits]:
     """Compare the mounted folders with their volumes, and warn about anything that the deploy will not copy.
 
     `homes` maps each of the stack's volumes to its node.
@@ -93,7 +93,7 @@ async def compare_folders(
     for name, folder in project.folders.items():
         if name not in mounted:
             continue
-        path = _show(folder.path)
+        path = _format_path(folder.path)
         if folder.read_only and not folder.path.exists():
             text = f"{path} does not exist, so the services that mount it get a directory without its files"
             report(DeployWarning(text))
@@ -104,8 +104,12 @@ async def compare_folders(
             continue
         try:
             index = await trio.to_thread.run_sync(index_folder, folder)
-            index = replace(index, overwrite=_relate(choices.overwrite, folder), keep=_relate(choices.keep, folder))
-            found[name] = Edits(folder, index, await send_edits(client, name, folder, index, None), choices)
+            index = replace(
+                index,
+                overwrite=_list_overlapping_paths(choices.overwrite, folder),
+                keep=_list_overlapping_paths(choices.keep, folder),
+            )
+            found[name] = FolderEdits(folder, index, await send_edits(client, name, folder, index, None), choices)
         except (OSError, ApiError) as error:
             report(DeployWarning(f"edits of {path} are not copied: it cannot be compared with volume {name}: {error}"))
             continue
@@ -117,54 +121,54 @@ async def compare_folders(
         if is_global and not folder.on_all_nodes and _has_files(folder):
             report(
                 DeployWarning(
-                    f"services.{name}: {_show(folder.path)} is a volume, whose files only one of the nodes gets"
+                    f"services.{name}: {_format_path(folder.path)} is a volume, whose files only one of the nodes gets"
                 )
             )
     return found
 
 
-def _describe_differences(name: str, edits: Edits) -> Iterator[str]:
+def _describe_differences(name: str, edits: FolderEdits) -> Iterator[str]:
     top, sync = edits.folder.path, edits.report
     if sync.conflicts:
         yield (
-            f"no edits of {_show(top)} are copied to volume {name}, because these files differ, and containers may"
-            f" have changed them: {_name_files(top, sync.conflicts)}. To replace them with yours, run"
+            f"no edits of {_format_path(top)} are copied to volume {name}, because these files differ, and containers may"
+            f" have changed them: {_format_file_list(top, sync.conflicts)}. To replace them with yours, run"
             f" `{_make_command(edits.choices, '--overwrite', top, sync.conflicts)}`; to copy only your other edits,"
             f" run `{_make_command(edits.choices, '--keep', top, sync.conflicts)}`"
         )
     for database in sync.skipped_databases:
         paths = [database.path]
         yield (
-            f"skipping {_name_files(top, database.files)}: containers use the database {_show(top / database.path)}"
+            f"skipping {_format_file_list(top, database.files)}: containers use the database {_format_path(top / database.path)}"
             f" ({database.kind}) in volume {name}. To stop them and replace its data with yours, run"
             f" `{_make_command(edits.choices, '--overwrite', top, paths)}`; --keep instead silences this warning"
         )
     if sync.left:
         yield (
-            f"volume {name} still has files that are gone here: {_name_files(top, sync.left)}. To delete them, run"
+            f"volume {name} still has files that are gone here: {_format_file_list(top, sync.left)}. To delete them, run"
             f" `{_make_command(edits.choices, '--overwrite', top, sync.left)}`; --keep instead silences this warning"
         )
 
 
-def _name_files(top: Path, paths: Sequence[str]) -> str:
-    more = f" and {len(paths) - _NAMED_FILES} more" if len(paths) > _NAMED_FILES else ""
-    return ", ".join(_show(top / path) for path in paths[:_NAMED_FILES]) + more
+def _format_file_list(top: Path, paths: Sequence[str]) -> str:
+    more = f" and {len(paths) - _MAX_LISTED_FILES} more" if len(paths) > _MAX_LISTED_FILES else ""
+    return ", ".join(_format_path(top / path) for path in paths[:_MAX_LISTED_FILES]) + more
 
 
 def _make_command(choices: ConflictChoices, option: str, top: Path, paths: Sequence[str]) -> str:
     """Return a deploy command that passes `option` for each path, or for their common folder if there are many."""
-    named = paths if len(paths) <= _NAMED_FILES else [os.path.commonpath(paths)]
-    return shlex.join([*choices.command, *(word for path in named for word in (option, _show(top / path)))])
+    named = paths if len(paths) <= _MAX_LISTED_FILES else [os.path.commonpath(paths)]
+    return shlex.join([*choices.command, *(word for path in named for word in (option, _format_path(top / path)))])
 
 
-def _show(path: Path) -> str:
+def _format_path(path: Path) -> str:
     relative = make_relative(path, Path())
     if relative.startswith("../..") or os.path.isabs(relative):
         return str(path)
     return relative if relative.startswith(".") else f"./{relative}"
 
 
-def refuse_stale_mounts(project: Project, edits: Mapping[str, Edits]) -> None:
+def refuse_stale_mounts(project: Project, edits: Mapping[str, FolderEdits]) -> None:
     """Raise DeployError if sync conflicts would leave a service with outdated files that it only reads."""
     for name, mount in _list_mounts(project):
         found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
@@ -172,11 +176,11 @@ def refuse_stale_mounts(project: Project, edits: Mapping[str, Edits]) -> None:
             continue
         is_inner_file = "" in found.folder.parts and (found.folder.path / part).is_file()
         if found.folder.read_only or (part and mount.get("read_only")) or is_inner_file:
-            path = _show(found.folder.path / part)
+            path = _format_path(found.folder.path / part)
             raise DeployError(f"{name} would not get your {path}: use --overwrite or --keep. Nothing was changed")
 
 
-def list_readers(project: Project, edits: Mapping[str, Edits]) -> set[str]:
+def list_services_to_restart(project: Project, edits: Mapping[str, FolderEdits]) -> set[str]:
     """Return the services that mount edited files read-only or as single files.
 
     Their containers are replaced, as they would be after a config change.
@@ -197,7 +201,7 @@ def _list_mounts(project: Project) -> Iterator[tuple[str, Mapping[str, Any]]]:
                 yield name, mount
 
 
-async def copy_edits(client: Client, edits: Mapping[str, Edits], report: Report) -> None:
+async def copy_edits(client: Client, edits: Mapping[str, FolderEdits], report: Report) -> None:
     """Copy local edits to the volumes, skipping folders that have conflicts.
 
     Raises:
@@ -208,10 +212,10 @@ async def copy_edits(client: Client, edits: Mapping[str, Edits], report: Report)
         if each.report.conflicts or each.report.up_to_date:
             continue
         if each.changes_files:
-            files = _name_files(each.folder.path, [*each.report.copied, *each.report.removed])
+            files = _format_file_list(each.folder.path, [*each.report.copied, *each.report.removed])
             report(Notice(f"updating volume {name}: {files}"))
         for database in each.report.replaced_databases:
-            path = _show(each.folder.path / database.path)
+            path = _format_path(each.folder.path / database.path)
             report(Notice(f"stopping the containers that write to volume {name}, to replace the database {path}"))
         paths = each.report.copied if each.report.complete else each.index.entries
         try:
@@ -247,12 +251,14 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
                 index = await trio.to_thread.run_sync(index_folder, folder)
                 await send_edits(client, name, folder, index, index.entries)
             else:
-                homes[name] = await _fill(client, name, folder, report, node=_find_sibling_node(project, name, homes))
+                homes[name] = await _fill_volume(
+                    client, name, folder, report, node=_find_sibling_node(project, name, homes)
+                )
         except BaseException as error:
             if name not in present:
                 # Ignore API errors: pipeline runs are not allowed to delete volumes, and the next deploy fills an empty
                 # volume anyway.
-                with trio.move_on_after(_CLEANUP_S, shield=True), suppress(ApiError):
+                with trio.move_on_after(_CLEANUP_TIMEOUT_S, shield=True), suppress(ApiError):
                     await client.post("/volumes/delete", {"name": name, "force": True})
             if isinstance(error, OSError):
                 raise DeployError(f"{folder.path}: {error}") from error
@@ -279,7 +285,7 @@ async def _create_volume(client: Client, project: Project, name: str, folder: Fo
 
 
 def _describe_copying(project: Project, name: str, *, on_all_nodes: bool) -> str:
-    copying = f"copying {', '.join(map(_show, _list_tops(project.folders[name])))} to volume {name}"
+    copying = f"copying {', '.join(map(_format_path, _list_mounted_paths(project.folders[name])))} to volume {name}"
     if on_all_nodes:
         return f"{copying}, which every node can mount"
     services = ", ".join(dict.fromkeys(each for each, mount in _list_mounts(project) if mount["source"] == name))
@@ -289,23 +295,23 @@ def _describe_copying(project: Project, name: str, *, on_all_nodes: bool) -> str
     )
 
 
-def _list_tops(folder: Folder) -> Collection[Path]:
+def _list_mounted_paths(folder: Folder) -> Collection[Path]:
     return [folder.path] if "" in folder.parts else [folder.path / part for part in sorted(folder.parts)]
 
 
 def _is_worth_copying(project: Project, name: str) -> bool:
-    return _has_files(project.folders[name]) or _is_for_user(project, name)
+    return _has_files(project.folders[name]) or _is_owned_by_service_user(project, name)
 
 
 def _has_files(folder: Folder) -> bool:
     """Return whether a folder contains any files. An unreadable folder is assumed to."""
     return any(
         path.is_file() or (path.is_dir() and (not os.access(path, os.R_OK) or any(path.iterdir())))
-        for path in _list_tops(folder)
+        for path in _list_mounted_paths(folder)
     )
 
 
-def _is_for_user(project: Project, name: str) -> bool:
+def _is_owned_by_service_user(project: Project, name: str) -> bool:
     """Return whether a volume's local folder is owned by the non-root `user` of a service that mounts it.
 
     Such a folder is copied even if it is empty, because the service could not write to a fresh volume. Other empty
@@ -317,7 +323,7 @@ def _is_for_user(project: Project, name: str) -> bool:
         for each, mount in _list_mounts(project)
         if mount["source"] == name
     }
-    owners = {str(path.stat().st_uid) for path in _list_tops(project.folders[name]) if path.is_dir()}
+    owners = {str(path.stat().st_uid) for path in _list_mounted_paths(project.folders[name]) if path.is_dir()}
     return bool(users & owners - {"0"})
 
 
@@ -335,7 +341,7 @@ def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | No
     return None
 
 
-async def _fill(client: Client, name: str, folder: Folder, report: Report, *, node: str | None) -> str:
+async def _fill_volume(client: Client, name: str, folder: Folder, report: Report, *, node: str | None) -> str:
     """Copy a folder to an empty volume, and return the volume's node."""
     is_whole = "" in folder.parts
 
@@ -353,5 +359,5 @@ async def _fill(client: Client, name: str, folder: Folder, report: Report, *, no
     except (OSError, ApiError) as error:
         if not is_whole:
             raise
-        report(DeployWarning(f"later edits of {_show(folder.path)} may need --overwrite: {error}"))
+        report(DeployWarning(f"later edits of {_format_path(folder.path)} may need --overwrite: {error}"))
     return str(answer["node_id"])

@@ -14,7 +14,7 @@ from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.stack_inputs import StackInputs
 
 if TYPE_CHECKING:
-    from api.formats.detection.generation import Generated
+    from api.formats.detection.generation import GeneratedProject
 
 
 def is_application_folder(folder: Path) -> bool:
@@ -35,7 +35,7 @@ def generate(
     inputs: StackInputs,
     variables: Mapping[str, str],
     git_secrets: Collection[str] = (),
-) -> Generated:
+) -> GeneratedProject:
     """Generate the compose file for an application folder. Raises InvalidInput.
 
     `variables` are passed to the services in addition to the stack's variables and those in ``.env``. `git_secrets`
@@ -68,7 +68,7 @@ def generate(
         raise InvalidInput(f"{error.filename}: {error.strerror}") from None
 
 
-def describe_guesses(stack: str, generated: Generated, settings: StackBuild) -> list[str]:
+def describe_guesses(stack: str, generated: GeneratedProject, settings: StackBuild) -> list[str]:
     """Return lines that show the build settings, whether each was detected or set, and how to correct them."""
     from api.formats.detection.generation import name_set_command
 
@@ -83,7 +83,7 @@ def describe_guesses(stack: str, generated: Generated, settings: StackBuild) -> 
     return [*lines, f"  to correct a value, give its flag to `{name_set_command(stack)}`, and deploy again"]
 
 
-def advise_failed_build(stack: str, generated: Generated) -> str:
+def advise_failed_build(stack: str, generated: GeneratedProject) -> str:
     """Return a hint that lists the variables withheld from a failed build, or "" if there are none."""
     from api.formats.detection.generation import name_env_command
     from api.formats.detection.recipe import join_names

@@ -16,14 +16,14 @@ from hivemind.exception_groups import first_error
 
 if TYPE_CHECKING:
     from hivemind.client import Client
-    from hivemind.deploying.build_context import Context
+    from hivemind.deploying.build_context import BuildContext
 
-_SAFE_IN_URL = 16_000
+_SAFE_URL_OPTIONS_SIZE = 16_000
 """The maximum size of the build options in the URL.
 
 Longer options go into the body, because a node may reject a request head of 32 KiB.
 """
-_MOST_IN_URL = 64_000
+_MAX_URL_OPTIONS_SIZE = 64_000
 """The hard limit for older nodes, which accept options only in the URL.
 
 The HTTP library sends up to 64 KiB.
@@ -31,13 +31,13 @@ The HTTP library sends up to 64 KiB.
 
 
 async def run_build(
-    context: Context,
+    context: BuildContext,
     images: Sequence[str],
     options: Mapping[str, Any],
     report: Report,
     client: Client,
     *,
-    named: Mapping[str, Context] = {},
+    named: Mapping[str, BuildContext] = {},
     credentials: Mapping[str, Any] = {},
     advice: str = "",
 ) -> str:
@@ -60,12 +60,12 @@ async def run_build(
                 archives = [await stack.enter_async_context(each.open_archive()) for each in contexts]
                 running: AbstractAsyncContextManager[AsyncIterator[bytes]]
                 if options_in_body:
-                    body = _Body(_encode_line(wanted) + first, archives)
+                    body = _BuildRequestBody(_encode_line(wanted) + first, archives)
                     running = client.exchange(
                         "/images/build", body, image=names, namespace=client.namespace, options_in_body="true"
                     )
                 else:
-                    running = client.build_image(names, _Body(first, archives), options=wanted)
+                    running = client.build_image(names, _BuildRequestBody(first, archives), options=wanted)
                 async for last in _read_events(await stack.enter_async_context(running)):
                     if "log" in last:
                         report(OutputLine(last["log"]))
@@ -75,13 +75,13 @@ async def run_build(
         return last
 
     try:
-        last = await send(options_in_body=size > _SAFE_IN_URL)
+        last = await send(options_in_body=size > _SAFE_URL_OPTIONS_SIZE)
     except ApiError as error:
         if "unknown parameter 'options_in_body'" not in error.message:
             raise
-        if size > _MOST_IN_URL:
+        if size > _MAX_URL_OPTIONS_SIZE:
             raise DeployError(
-                f"{images[0]} was not built: its build arguments and labels have more than {_MOST_IN_URL // 1000} kB,"
+                f"{images[0]} was not built: its build arguments and labels have more than {_MAX_URL_OPTIONS_SIZE // 1000} kB,"
                 " which this node cannot receive; upgrade the cluster, or shorten them"
             ) from None
         last = await send(options_in_body=False)
@@ -95,7 +95,7 @@ def _encode_line(document: Mapping[str, Any]) -> bytes:
     return json.dumps(document).encode() + b"\n"
 
 
-class _Body(AsyncIterator[bytes]):
+class _BuildRequestBody(AsyncIterator[bytes]):
     """The streamed body of a build request: the bytes `first`, followed by the chunks of each archive."""
 
     def __init__(self, first: bytes, archives: Sequence[AsyncIterator[bytes]]) -> None:

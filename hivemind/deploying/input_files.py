@@ -7,7 +7,7 @@ from pathlib import Path
 
 from hivemind.deploying.errors import InvalidInput
 
-URLS = ("http://", "https://")
+URL_PREFIXES = ("http://", "https://")
 
 
 def read(file: Path) -> bytes:

@@ -9,7 +9,7 @@ from typing import Any
 
 from api.formats.text_files import MANIFEST_ENDINGS, decode_file
 from hivemind.deploying.errors import InvalidInput
-from hivemind.deploying.input_files import URLS, download, read
+from hivemind.deploying.input_files import URL_PREFIXES, download, read
 
 
 @contextmanager
@@ -44,7 +44,7 @@ def read_documents(given: str) -> Iterator[Any]:
     from consensus.model.expansion import TooLarge
 
     try:
-        data = download(given, "--file") if given.startswith(URLS) else read(file)
+        data = download(given, "--file") if given.startswith(URL_PREFIXES) else read(file)
         text = decode_file(data)
         bounded_yaml.check_spaces(text)
         documents = list(go_yaml.load_all(text))

@@ -13,17 +13,17 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 T = TypeVar("T")
-_REFUSAL = re.compile(r"\.access: unknown field|unknown field\W+(access|x-writable)\b")
-_NO_STAGES = re.compile(r"\bstage: unknown field|unknown field\W+stage\b")
-_NO_DECRYPTED = re.compile(r"\bdecrypted: unknown field|unknown field\W+decrypted\b")
-_NO_DEPLOYS = re.compile(
+_WRITABLE_MOUNTS_UNSUPPORTED = re.compile(r"\.access: unknown field|unknown field\W+(access|x-writable)\b")
+_STAGES_UNSUPPORTED = re.compile(r"\bstage: unknown field|unknown field\W+stage\b")
+_DECRYPTED_UNSUPPORTED = re.compile(r"\bdecrypted: unknown field|unknown field\W+decrypted\b")
+_STACK_DEPLOYS_UNSUPPORTED = re.compile(
     r"\b(atomic|timeout|restart): unknown field|unknown field\W+(atomic|timeout|restart)\b|needs feature level 6\b"
 )
 
 
 def lacks_stack_deploys(error: ApiError) -> bool:
     """Return whether a request was rejected, without any effect, because the cluster is below feature level 6."""
-    return error.status in (400, 409) and _NO_DEPLOYS.search(str(error)) is not None
+    return error.status in (400, 409) and _STACK_DEPLOYS_UNSUPPORTED.search(str(error)) is not None
 
 
 def drop_decrypted(body: Mapping[str, Any], error: ApiError, report: Report) -> dict[str, Any] | None:
@@ -31,7 +31,7 @@ def drop_decrypted(body: Mapping[str, Any], error: ApiError, report: Report) -> 
 
     Otherwise return None.
     """
-    if "decrypted" not in body or not _NO_DECRYPTED.search(str(error)):
+    if "decrypted" not in body or not _DECRYPTED_UNSUPPORTED.search(str(error)):
         return None
     report(DeployWarning("decrypted values are stored as plain text until the nodes are upgraded"))
     return _drop(body, "decrypted")
@@ -56,11 +56,11 @@ async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], r
     try:
         return await client.put(path, body)
     except ApiError as error:
-        if "stage" in body and _NO_STAGES.search(str(error)):
+        if "stage" in body and _STAGES_UNSUPPORTED.search(str(error)):
             return await put_stack(client, path, _drop(body, "stage"), report)
         if (plain := drop_decrypted(body, error, report)) is not None:
             return await put_stack(client, path, plain, report)
-        if not _REFUSAL.search(str(error)):
+        if not _WRITABLE_MOUNTS_UNSUPPORTED.search(str(error)):
             raise
     services, source = body["compose"]["services"], body["source"]
     older = {name: _drop_writable(service) for name, service in services.items()}

@@ -50,7 +50,9 @@ def deploy_project(
 
     def check(project: Project, report: Report) -> dict[str, Any]:
         """Send a dry run, and return its response."""
-        send = partial(_put, connection, project, report, prune=prune, pull=pull and adopt, adopt=adopt, dry_run=True)
+        send = partial(
+            _send_deploy, connection, project, report, prune=prune, pull=pull and adopt, adopt=adopt, dry_run=True
+        )
         return submit(project.name, send, mode).response
 
     project = add_folders(project)
@@ -77,9 +79,9 @@ def deploy_project(
     copied, readers = update_folders(own, project, choices, report, dry_run=False) if has_folders else ({}, set())
     # Not every service is an app: some are sidecars, and Traefik is replaced by routes.
     restart = sorted(apps if force_recreate else apps & readers)
-    send = partial(_put, connection, project, report, prune=prune, pull=pull, adopt=adopt, source=source)
+    send = partial(_send_deploy, connection, project, report, prune=prune, pull=pull, adopt=adopt, source=source)
     submission = submit(project.name, send, mode, restart=restart)
-    _note_differences(submission.response, report)
+    _report_compose_differences(submission.response, report)
     # If the cluster recorded the deploy, it already restarted the services in the same commit.
     if restarted := _add_folder_changes(submission.response, copied, restart if submission.number is None else ()):
         own.ask(lambda client: _restart(client, restarted))
@@ -103,11 +105,11 @@ def plan_project(
     with ExitStack() as clones:
         builds = [] if build is False else list_builds(project, clones, report)
         pending = list(find_outdated(own, builds, again=bool(build)))
-    answer = _put(connection, add_images(project, pending), report, {}, prune=prune, adopt=adopt, dry_run=True)
+    answer = _send_deploy(connection, add_images(project, pending), report, {}, prune=prune, adopt=adopt, dry_run=True)
     mark_unbuilt_images(answer)
     report_plan(answer, report)
     project = omit_adopted_folders(project, answer)
-    _note_differences(answer, report)
+    _report_compose_differences(answer, report)
     if project.folders:
         _add_folder_changes(answer, *update_folders(own, project, choices, report, dry_run=True))
     return answer
@@ -141,7 +143,7 @@ def update_folders(
         filled = connection.run(lambda client: folders.fill_volumes(client, project, homes, report))
         changes |= {name: "update" if name in homes else "create" for name in filled}
         connection.run(lambda client: folders.copy_edits(client, edits, report))
-    return changes, folders.list_readers(project, edits)
+    return changes, folders.list_services_to_restart(project, edits)
 
 
 def _add_folder_changes(answer: dict[str, Any], volumes: Mapping[str, str], restarted: Collection[str]) -> list[str]:
@@ -160,7 +162,7 @@ def _add_folder_changes(answer: dict[str, Any], volumes: Mapping[str, str], rest
     return names
 
 
-def _put(
+def _send_deploy(
     connection: Connection,
     project: Project,
     report: Report,
@@ -188,7 +190,7 @@ def _put(
     return dict(answer)
 
 
-def _note_differences(answer: dict[str, Any], report: Report) -> None:
+def _report_compose_differences(answer: dict[str, Any], report: Report) -> None:
     """On a stack's first deploy, tell the user how Hivemind generally differs from docker compose."""
     if {each["change"] for each in answer["objects"] if each["kind"] == "app"} == {"create"}:
         report(

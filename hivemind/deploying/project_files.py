@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 
-class Application(Struct, frozen=True, kw_only=True):
+class ApplicationOptions(Struct, frozen=True, kw_only=True):
     """Options for building the working directory as an application, without a compose file.
 
     Attributes:
@@ -67,7 +67,7 @@ def read_project(
     check: Callable[[Project, Path], Project] = lambda project, folder: project,
     variables: Mapping[str, str] = {},
     secret_values: Mapping[str, str] = {},
-    application: Application = Application(),  # noqa: B008
+    application: ApplicationOptions = ApplicationOptions(),  # noqa: B008
 ) -> tuple[Project, dict[str, Any]]:
     """Load a compose project. Return it with its local files embedded, and its source files as written.
 
@@ -80,7 +80,7 @@ def read_project(
     """
     from api.formats.compose.loader.build_secrets import drop_build_secrets, make_secret_readers
     from api.formats.compose.loader.errors import ComposeError
-    from api.formats.compose.loader.loading import FILE_NAMES, find_name, load, read_project_variables
+    from api.formats.compose.loader.loading import FILE_NAMES, find_project_name, load, read_project_variables
     from api.formats.compose.loader.local_files import embed_local_files
     from api.formats.compose.loader.mount_layout import list_local_mounts
     from api.formats.compose.loader.sources import collect_sources
@@ -110,7 +110,9 @@ def read_project(
         if not chosen:
             name = name or name_folder(here)
         elif connection is not None:
-            name = name or find_name(chosen, read=remembered, environment=environment, env_files=env_files or None)
+            name = name or find_project_name(
+                chosen, read=remembered, environment=environment, env_files=env_files or None
+            )
         if connection is not None and name:
             inputs = fetch_stack_variables(connection, name)
         if inputs.build.build_method is not None and not files:

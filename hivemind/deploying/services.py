@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from api.formats.compose.unselected import list_written_paths, outline_services
+from api.formats.compose.unselected import list_written_paths, summarise_services
 from hivemind.deploying.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -21,11 +21,11 @@ def select_services(project: Project, names: Sequence[str], *, with_needed: bool
     """
     services = project.document["services"]
     _require(services, names)
-    kept = set(list_needed(services, names)) if with_needed else set(names)
+    kept = set(list_with_dependencies(services, names)) if with_needed else set(names)
     others = {name: service for name, service in services.items() if name not in kept}
     paths = {name: list_written_paths(service) for name, service in others.items()}
     project = replace(project, inactive={**project.inactive, **paths})
-    if outlines := outline_services(others):
+    if outlines := summarise_services(others):
         project = replace(project, document={**project.document, "x-hivemind-unselected": outlines})
     return _replace_services(project, {name: service for name, service in services.items() if name in kept})
 
@@ -43,7 +43,7 @@ def scale_services(project: Project, numbers: Sequence[str]) -> Project:
     return _replace_services(project, services)
 
 
-def list_needed(services: Mapping[str, Any], names: Sequence[str]) -> Iterator[str]:
+def list_with_dependencies(services: Mapping[str, Any], names: Sequence[str]) -> Iterator[str]:
     """Yield the services `names` and their transitive dependencies."""
     left, seen = list(names), set[str]()
     while left:

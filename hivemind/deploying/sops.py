@@ -17,18 +17,18 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from consensus.model.secret_references import SHORTEST_NUMBER
+from consensus.model.secret_references import MIN_SECRET_DIGITS
 from hivemind.deploying.errors import InvalidInput
 from hivemind.secret_files import BadSecretFile, read_secret_file
 
 KEY_VARIABLE = "SOPS_AGE_KEY"
 _FILE_VARIABLE = "SOPS_AGE_KEY_FILE"
-_VALUE = re.compile(r"ENC\[AES256_GCM,data:([^,]*),iv:([^,]+),tag:([^,]+),type:([a-z]+)\]")
+_ENCRYPTED_VALUE = re.compile(r"ENC\[AES256_GCM,data:([^,]*),iv:([^,]+),tag:([^,]+),type:([a-z]+)\]")
 _DOTENV = re.compile(rb"^sops_mac=ENC\[AES256_GCM,", re.MULTILINE)
 _INI = re.compile(rb"^\[sops\]\s.*^mac *= *ENC\[AES256_GCM,", re.MULTILINE | re.DOTALL)
 _TREE = re.compile(rb"""^\s*"?mac"?: *"?ENC\[AES256_GCM,|"mac": ?"ENC\[AES256_GCM,""", re.MULTILINE)
 _AGE_KEY = re.compile(r"sops_age__list_([0-9]+)__map_(enc|recipient)")
-_ONLY_ENCRYPTED = bytes.fromhex("8a3fd2ad54ce66527b1034f3d147be0b0b975b3bf44f72c6fdadec8176f27d69")
+_MAC_ONLY_ENCRYPTED_PREFIX = bytes.fromhex("8a3fd2ad54ce66527b1034f3d147be0b0b975b3bf44f72c6fdadec8176f27d69")
 """The bytes with which SOPS initialises the checksum if `mac_only_encrypted` is set."""
 
 
@@ -154,7 +154,7 @@ class _Cipher:
 
         self._aes, self._metadata, self._on_value = AESGCM(key), metadata, on_value
         self._sums_all = str(metadata.get("mac_only_encrypted")).lower() != "true"
-        self._sum = hashlib.sha512(b"" if self._sums_all else _ONLY_ENCRYPTED)
+        self._sum = hashlib.sha512(b"" if self._sums_all else _MAC_ONLY_ENCRYPTED_PREFIX)
         self.opened: list[tuple[str, str]] = []
 
     def open_value(self, value: str, path: str) -> tuple[str, bytes] | None:
@@ -162,7 +162,7 @@ class _Cipher:
 
         `path` is the sequence of keys that leads to it, each followed by a colon.
         """
-        if (found := _VALUE.fullmatch(value)) is None:
+        if (found := _ENCRYPTED_VALUE.fullmatch(value)) is None:
             if self._sums_all:
                 self._sum.update(value.encode(errors="surrogateescape"))
             return None
@@ -171,7 +171,7 @@ class _Cipher:
         plain = self._open(value, path)
         self._sum.update(plain)
         text = plain.decode(errors="replace")
-        if kind == "str" or (kind in ("int", "float") and len(text) >= SHORTEST_NUMBER):
+        if kind == "str" or (kind in ("int", "float") and len(text) >= MIN_SECRET_DIGITS):
             self._on_value(text)
             self.opened.append((path.removesuffix(":"), text))
         return kind, plain
@@ -188,7 +188,7 @@ class _Cipher:
     def _open(self, value: str, path: str) -> bytes:
         from cryptography.exceptions import InvalidTag
 
-        if (found := _VALUE.fullmatch(value)) is None:
+        if (found := _ENCRYPTED_VALUE.fullmatch(value)) is None:
             raise ValueError("not a sealed value")
         data, nonce, tag = map(base64.b64decode, found.groups()[:3])
         try:

@@ -17,7 +17,7 @@ from hivemind.deploying.stack_deploy import StackDeploy, make_deploys_path
 if TYPE_CHECKING:
     from hivemind.client import Client
 
-_POLL_S = 20.0
+_LONG_POLL_TIMEOUT_S = 20.0
 """The long-poll timeout. It is shorter than the client's response timeout."""
 _PAUSE_S = 0.1
 """The pause between polls. It limits the request rate for a large stack, whose progress changes constantly."""
@@ -81,10 +81,12 @@ async def watch_deploy(
 
 
 async def _poll(client: Client, path: str, last: Response | None) -> Response | None:
-    """Long-poll for a response that differs from `last`. Return None if nothing changes within `_POLL_S`."""
+    """Long-poll for a response that differs from `last`. Return None if nothing changes within
+    `_LONG_POLL_TIMEOUT_S`.
+    """
     if last is None or last.etag is None:
         return await client.request("GET", path)
-    query = {"wait": str(last.index or 0), "timeout": f"{_POLL_S:g}s"}
+    query = {"wait": str(last.index or 0), "timeout": f"{_LONG_POLL_TIMEOUT_S:g}s"}
     try:
         return await client.request("GET", path, params=query, headers={"If-None-Match": last.etag})
     except ApiError as error:

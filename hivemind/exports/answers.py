@@ -16,19 +16,19 @@ import httpx2
 import msgspec
 
 from hivemind.exports import protobuf
-from hivemind.exports.delivery import Refused, RequestTooLarge, TargetAway, TargetRefuses
+from hivemind.exports.delivery import RejectedItems, RequestTooLarge, TargetAway, TargetRefuses
 from runtime.request_errors import parse_retry_after_s
 
 PROTOBUF = "application/x-protobuf"
-FINAL = frozenset({400, 422})
+PERMANENT_STATUSES = frozenset({400, 422})
 """The statuses that reject items permanently, so that a retry is pointless."""
-FINAL_IN_OTLP = FINAL | {500}
+OTLP_PERMANENT_STATUSES = PERMANENT_STATUSES | {500}
 """The same for OTLP.
 
 The OpenTelemetry Collector returns 500 for permanent errors and 503 for temporary ones.
 """
 _LOKI_BLOCKED = 260
-_LONGEST_PAUSE_S = 60.0
+_MAX_PAUSE_S = 60.0
 _REASON_LENGTH = 300
 _READ_BYTES = 65536
 _TOO_LARGE = re.compile("message larger than max|request body too large")
@@ -40,7 +40,7 @@ _LOKI_GROUP = re.compile(r"(?:(\d+) errors like: )?(?:entry for stream .* has ti
 _LOKI_IGNORED = re.compile(r"total ignored: (\d+) out of")
 
 
-def check_answer(name: str, answer: httpx2.Response, final: Collection[int] = FINAL) -> None:
+def check_response(name: str, answer: httpx2.Response, final: Collection[int] = PERMANENT_STATUSES) -> None:
     """Raise TargetAway (retry later) or TargetRefuses (drop the items) unless the response is a success.
 
     Args:
@@ -49,43 +49,43 @@ def check_answer(name: str, answer: httpx2.Response, final: Collection[int] = FI
     """
     if answer.is_success:
         return
-    status, reason = answer.status_code, explain_answer(name, answer)
+    status, reason = answer.status_code, explain_response(name, answer)
     if status == 413 or (status in (400, 500) and _TOO_LARGE.search(reason)):
         raise RequestTooLarge(reason)
     if status in final and not _WANTS_TLS.search(reason):
         raise TargetRefuses(reason)
     if status == 401 and "no org id" in reason:
         reason += "; for logs, `hivemind observability logging --tenant-id` names the tenant"
-    raise TargetAway(reason, min(_LONGEST_PAUSE_S, parse_retry_after_s(answer)))
+    raise TargetAway(reason, min(_MAX_PAUSE_S, parse_retry_after_s(answer)))
 
 
 def check_export(name: str, answer: httpx2.Response, final: Collection[int]) -> None:
-    """Raise the same errors as `check_answer`, and also for a 2xx response that means nothing was stored."""
-    check_answer(name, answer, final)
+    """Raise the same errors as `check_response`, and also for a 2xx response that means nothing was stored."""
+    check_response(name, answer, final)
     if answer.status_code == _LOKI_BLOCKED:
-        raise TargetRefuses(explain_answer(name, answer))
+        raise TargetRefuses(explain_response(name, answer))
     if answer.content and _get_media_type(answer) == "text/html":
         raise TargetAway(f"{name} responded with a web page: {_read_reason(answer)}")
 
 
-def explain_answer(name: str, answer: httpx2.Response) -> str:
+def explain_response(name: str, answer: httpx2.Response) -> str:
     """Return one printable line with the response's status and error message."""
     return f"{name} responded with {answer.status_code}: {_read_reason(answer) or answer.reason_phrase}"
 
 
-def read_partial_success(answer: httpx2.Response) -> Refused:
+def read_partial_success(answer: httpx2.Response) -> RejectedItems:
     """Return the items that an OTLP receiver rejected in a partially successful request.
 
     Other targets accept a request as a whole, so the result is empty for them.
     """
     if _get_media_type(answer) != PROTOBUF:
-        return Refused()
+        return RejectedItems()
     try:
-        partial = protobuf.fields(protobuf.fields(answer.content)[1])
+        partial = protobuf.decode_fields(protobuf.decode_fields(answer.content)[1])
         count, reason = int(partial[1]), str(partial.get(2, b""), "utf-8", "replace")
     except (LookupError, TypeError, ValueError):
-        return Refused()
-    return Refused(count, f"{answer.url} refuses {count} items: {shorten(reason)}") if count else Refused()
+        return RejectedItems()
+    return RejectedItems(count, f"{answer.url} refuses {count} items: {shorten(reason)}") if count else RejectedItems()
 
 
 def exceeds_loki_rate(answer: httpx2.Response) -> bool:
@@ -125,7 +125,7 @@ def _read_reason(answer: httpx2.Response) -> str:
     body, kind = answer.content[:_READ_BYTES], _get_media_type(answer)
     if kind == PROTOBUF:
         try:
-            return shorten(str(protobuf.fields(body).get(2, b""), "utf-8", "replace"))
+            return shorten(str(protobuf.decode_fields(body).get(2, b""), "utf-8", "replace"))
         except (TypeError, ValueError):
             pass  # A proxy may send plain text with the request's content type.
     text = body.decode("utf-8", "replace")

@@ -16,16 +16,16 @@ from api.routes.audit import audit_item
 from consensus.commands import MarkAuditExport
 from consensus.log.features import EXPORTED_AUDIT
 from consensus.model.audit import AUDIT_EXPORT, AuditRecord, ExportMark
-from consensus.replica.attempts import insist
+from consensus.replica.attempts import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.exports.courier import Courier
+from hivemind.exports.courier import LogShipper
 from hivemind.exports.delivery import Delivery
-from hivemind.exports.log_lines import LogOrigin, LogPart, Position
+from hivemind.exports.log_lines import LogChunk, LogOrigin, Position
 from runtime.container_access import LogLine
 
-BATCH = 500
-GATHER_S = 1.0
+BATCH_SIZE = 500
+MIN_BATCH_INTERVAL_S = 1.0
 """The minimum interval between partial batches, because each batch costs a Raft log entry."""
 _ORIGIN = LogOrigin(node="cluster", container="hivemind-audit", id="hivemind-audit", level="info")
 """The origin of audit lines. It is the same on every leader, so that targets can detect duplicates."""
@@ -41,7 +41,7 @@ class AuditExport:
         self._proposer = proposer
         self.while_leading = while_leading
 
-    async def send(self, courier: Courier, delivery: Delivery, begin_s: float) -> None:
+    async def send(self, courier: LogShipper, delivery: Delivery, begin_s: float) -> None:
         """Export the records from the Unix time `begin_s` onwards, until cancelled."""
         while self._fsm.state.feature_level < EXPORTED_AUDIT:
             await self._fsm.watch.wait_past(self._fsm.watch.index)
@@ -56,22 +56,22 @@ class AuditExport:
             first = max(last + 1, state.next_audit_number - len(state.audit))
             if is_resumed and first > last + 1:
                 delivery.drop(first - last - 1, "the audit log dropped records before they were sent")
-            records = [state.audit[number] for number in range(first, min(first + BATCH, state.next_audit_number))]
+            records = [state.audit[number] for number in range(first, min(first + BATCH_SIZE, state.next_audit_number))]
             if parts := [_make_part(record) for record in records if record.time_s >= begin_s]:
                 await courier.deliver(parts)
             last, is_resumed = records[-1].number, True
             await self._store(ExportMark(name=AUDIT_EXPORT, number=last, begin_s=begin_s))
-            if len(records) < BATCH:
-                await trio.sleep(GATHER_S)
+            if len(records) < BATCH_SIZE:
+                await trio.sleep(MIN_BATCH_INTERVAL_S)
 
     async def _store(self, mark: ExportMark) -> None:
-        await insist(self._proposer, MarkAuditExport(mark))
+        await retry_until_committed(self._proposer, MarkAuditExport(mark))
 
 
-def _make_part(record: AuditRecord) -> LogPart:
+def _make_part(record: AuditRecord) -> LogChunk:
     """Wrap an audit record as a log line.
 
     Its position encodes the record number, which determines the line's ID.
     """
     line = LogLine("stdout", record.time_s, msgspec.json.encode(audit_item(record)))
-    return LogPart(_ORIGIN, Position(record.time_s, record.number - 1), [line])
+    return LogChunk(_ORIGIN, Position(record.time_s, record.number - 1), [line])

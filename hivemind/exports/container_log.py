@@ -6,13 +6,13 @@ from functools import partial
 
 import trio
 
-from hivemind.exports.courier import Courier
-from hivemind.exports.log_lines import LogOrigin, LogPart, Position, Resumed
+from hivemind.exports.courier import LogShipper
+from hivemind.exports.log_lines import LogChunk, LogOrigin, Position, ResumeFilter
 from hivemind.exports.positions import Positions
 from runtime.gateway.local import NodeContainers
 from runtime.gateway.logs import LogRequest
 
-PATIENCE_S = 1.0
+BUFFER_WAIT_TIMEOUT_S = 1.0
 """How long to wait for space in the export buffer.
 
 Then the log stream is closed, so that the engine is not blocked.
@@ -31,7 +31,13 @@ class ContainerLog:
     """
 
     def __init__(
-        self, origin: LogOrigin, containers: NodeContainers, courier: Courier, positions: Positions, *, begin_s: float
+        self,
+        origin: LogOrigin,
+        containers: NodeContainers,
+        courier: LogShipper,
+        positions: Positions,
+        *,
+        begin_s: float,
     ) -> None:
         self._origin = origin
         self._containers = containers
@@ -42,14 +48,14 @@ class ContainerLog:
 
     async def read(self) -> None:
         """Forward the log to the shipper until it ends. Raises GatewayError."""
-        while not await self._read_on():
+        while not await self._forward_lines():
             self.behind = True
             await self._courier.room()
         self.behind = False
 
-    async def _read_on(self) -> bool:
+    async def _forward_lines(self) -> bool:
         """Forward lines from the current position. Return True if the log ended, or False if the buffer was full."""
-        resumed = Resumed(self._position)
+        resumed = ResumeFilter(self._position)
         since_s = self._position.time_s - _ROUNDING_S
         async with self._containers.logs(LogRequest(task_id=self._origin.id, since_s=since_s, follow=True)) as batches:
             async for batch in batches:
@@ -57,8 +63,8 @@ class ContainerLog:
                 if not lines:
                     continue
                 after = self._position.after(lines)
-                with trio.move_on_after(PATIENCE_S) as waiting:
-                    part = LogPart(self._origin, self._position, lines)
+                with trio.move_on_after(BUFFER_WAIT_TIMEOUT_S) as waiting:
+                    part = LogChunk(self._origin, self._position, lines)
                     await self._courier.give(part, partial(self._positions.put, self._origin.id, after))
                 if waiting.cancelled_caught:
                     return False

@@ -12,15 +12,15 @@ from collections.abc import Callable
 from msgspec import Struct
 
 from consensus.model.task import Task, TaskState, TaskStatus
-from consensus.replica.state_machine import StateMachine, Written
+from consensus.replica.state_machine import StateMachine, WrittenRows
 from hivemind.exports.spans import Span, SpanId
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
-TRACED_S = 600.0
+TRACE_WINDOW_S = 600.0
 """How long after a request the new containers of its apps are attributed to its trace."""
-CLOCKS_S = 60.0
+MAX_CLOCK_SKEW_S = 60.0
 """The tolerated clock skew between nodes."""
-MOST_SLOTS = 20
+MAX_TRACED_SLOT = 20
 """The highest replica slot that is traced."""
 PHASES = ("place", "pull", "start", "become healthy")
 
@@ -66,42 +66,44 @@ class ContainerSpans:
         self._requests: dict[str, _Request] = {}
         self._containers: dict[str, _Container] = {}
         # Catch errors, because an exception in a listener would stop the state machine.
-        fsm.on_trace(contained("traces of containers")(self._traced))
-        fsm.on_write(contained("traces of containers")(self._written))
+        fsm.on_trace(catch_and_report("traces of containers")(self._on_traced_request))
+        fsm.on_write(catch_and_report("traces of containers")(self._on_state_written))
 
-    def _traced(self, span: str, rows: Written) -> None:
+    def _on_traced_request(self, span: str, rows: WrittenRows) -> None:
         """Record a traced request against each app that it changed."""
         if not self._enabled():
             return
         state, now_s = self._fsm.state, self._now_s()
-        self._requests = {app: request for app, request in self._requests.items() if request.at_s > now_s - TRACED_S}
+        self._requests = {
+            app: request for app, request in self._requests.items() if request.at_s > now_s - TRACE_WINDOW_S
+        }
         for table, key in rows:
             if table == "apps":
                 self._requests[key] = _Request(SpanId.parse(span), now_s)
             elif table == "deployments" and key in state.deployments:
                 self._requests[state.deployments[key].app] = _Request(SpanId.parse(span), now_s)
 
-    def _written(self, rows: Written | None) -> None:
+    def _on_state_written(self, rows: WrittenRows | None) -> None:
         if rows is None:
             self._containers.clear()
         elif self._requests or self._containers:
             for table, key in rows:
                 if table == "tasks":
-                    self._look(key)
+                    self._on_task_changed(key)
 
-    def _look(self, task_id: str) -> None:
+    def _on_task_changed(self, task_id: str) -> None:
         """Handle a change to a task: start tracing it once it is placed on this node, and stop when it is removed."""
         task, request = self._fsm.state.tasks.get(task_id), None
         if task is None or not task.wanted:
             self._containers.pop(task_id, None)
         elif task_id not in self._containers and task.node_id == self._node_id:
             request = self._requests.get(task.app)
-        if task is None or request is None or task.slot > MOST_SLOTS or task.run:
+        if task is None or request is None or task.slot > MAX_TRACED_SLOT or task.run:
             return
-        if task.created_at_s >= request.at_s - CLOCKS_S and task.status.state <= TaskState.ASSIGNED:
+        if task.created_at_s >= request.at_s - MAX_CLOCK_SKEW_S and task.status.state <= TaskState.ASSIGNED:
             self._containers[task_id] = _Container(request, task, [self._now_s()])
 
-    @contained("traces of containers")
+    @catch_and_report("traces of containers")
     def note(self, task_id: str, status: TaskStatus) -> None:
         """Record a status change of a container on this node, and emit its spans once it serves or has ended."""
         container = self._containers.get(task_id)

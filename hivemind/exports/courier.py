@@ -11,27 +11,27 @@ import trio
 from msgspec import Struct
 
 from hivemind.exports.delivery import Delivery, RequestTooLarge
-from hivemind.exports.log_lines import LogPart, size_of
+from hivemind.exports.log_lines import LogChunk, estimate_size
 from hivemind.exports.log_targets import LogTarget
 
-WAITING_BYTES = 16 * 1024 * 1024
+MAX_BUFFERED_BYTES = 16 * 1024 * 1024
 """The capacity of the in-memory buffer. Further lines stay in the engine's log files."""
 BATCH_BYTES = 3 * 1024 * 1024
-GATHER_S = 0.2
+BATCH_DELAY_S = 0.2
 """How long to wait for more lines before sending, so that a quiet log does not cause one request per line."""
 
 
-class _Waiting(Struct, frozen=True):
-    part: LogPart
+class _BufferedLines(Struct, frozen=True):
+    part: LogChunk
     size: int
     taken: Callable[[], None]
 
 
-class Courier:
+class LogShipper:
     def __init__(self, target: LogTarget, delivery: Delivery) -> None:
         self._target = target
         self._delivery = delivery
-        self._waiting: deque[_Waiting] = deque()
+        self._waiting: deque[_BufferedLines] = deque()
         self._size = 0
         self._most_bytes = sys.maxsize  # the largest request that the target accepts
         self._arrived = trio.Event()
@@ -39,18 +39,18 @@ class Courier:
 
     async def room(self) -> None:
         """Wait until the buffer has free capacity."""
-        while self._size >= WAITING_BYTES:
+        while self._size >= MAX_BUFFERED_BYTES:
             await self._left.wait()
 
-    async def give(self, part: LogPart, taken: Callable[[], None]) -> None:
+    async def give(self, part: LogChunk, taken: Callable[[], None]) -> None:
         """Add `part` to the buffer, waiting for capacity if necessary.
 
         `taken` is called once the target has accepted or permanently rejected the lines. If this call is cancelled, the
         part was not added.
         """
         await self.room()
-        size = size_of(part.lines)
-        self._waiting.append(_Waiting(part, size, taken))
+        size = estimate_size(part.lines)
+        self._waiting.append(_BufferedLines(part, size, taken))
         self._size += size
         self._arrived.set()
 
@@ -59,7 +59,7 @@ class Courier:
         while True:
             await self._arrived.wait()
             if self._size < BATCH_BYTES:
-                await trio.sleep(GATHER_S)
+                await trio.sleep(BATCH_DELAY_S)
             batch = self._next_batch()
             await self.deliver([waiting.part for waiting in batch])
             for waiting in batch:
@@ -68,12 +68,12 @@ class Courier:
             self._left.set()
             self._left = trio.Event()
 
-    async def deliver(self, parts: Sequence[LogPart]) -> None:
+    async def deliver(self, parts: Sequence[LogChunk]) -> None:
         """Send `parts`, splitting them into smaller requests if the target rejects their size.
 
         Each request is retried separately, so that earlier requests are not sent again.
         """
-        size, halves = sum(size_of(part.lines) for part in parts), _halves(parts)
+        size, halves = sum(estimate_size(part.lines) for part in parts), _split_in_half(parts)
         if halves is None or size <= self._most_bytes:
             count = sum(len(part.lines) for part in parts)
             try:
@@ -85,8 +85,8 @@ class Courier:
         for half in halves or ():
             await self.deliver(half)
 
-    def _next_batch(self) -> list[_Waiting]:
-        batch: list[_Waiting] = []
+    def _next_batch(self) -> list[_BufferedLines]:
+        batch: list[_BufferedLines] = []
         size = 0
         while self._waiting and size < BATCH_BYTES:
             batch.append(self._waiting.popleft())
@@ -96,7 +96,7 @@ class Courier:
         return batch
 
 
-def _halves(parts: Sequence[LogPart]) -> tuple[Sequence[LogPart], Sequence[LogPart]] | None:
+def _split_in_half(parts: Sequence[LogChunk]) -> tuple[Sequence[LogChunk], Sequence[LogChunk]] | None:
     """Split `parts` into two halves. Return None if there is only a single line."""
     if len(parts) > 1:
         return parts[: len(parts) // 2], parts[len(parts) // 2 :]

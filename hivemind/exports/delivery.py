@@ -11,12 +11,12 @@ from msgspec import Struct
 
 from api.interfaces.exports import ExportName, ExportStatus
 from runtime.backoff import Backoff
-from runtime.supervision.problems import end_problem, note_problem
+from runtime.supervision.problems import end_problem, record_problem
 
 log = structlog.get_logger()
 
 FIRST_PAUSE_S = 0.5
-LONGEST_PAUSE_S = 15.0
+MAX_PAUSE_S = 15.0
 
 
 class TargetAway(Exception):
@@ -35,7 +35,7 @@ class RequestTooLarge(TargetRefuses):
     """The request was too large. The target may accept the same items in smaller requests."""
 
 
-class Refused(Struct, frozen=True):
+class RejectedItems(Struct, frozen=True):
     """The number of items in a batch that the target permanently rejected, and the reason for the first."""
 
     count: int = 0
@@ -74,25 +74,27 @@ class Delivery:
             dropped=self.dropped,
         )
 
-    async def insist(self, send: Callable[[], Awaitable[Refused]], count: int, *, divisible: bool = False) -> None:
+    async def insist(
+        self, send: Callable[[], Awaitable[RejectedItems]], count: int, *, divisible: bool = False
+    ) -> None:
         """Call `send`, which sends `count` items, until the target has accepted or permanently rejected them.
 
         `send` raises TargetAway to request a retry, and TargetRefuses if all items are rejected. If `divisible` is set,
         RequestTooLarge propagates so that the caller can split the batch, and nothing is counted.
         """
-        pauses = Backoff(first_s=FIRST_PAUSE_S, last_s=LONGEST_PAUSE_S)
+        pauses = Backoff(first_s=FIRST_PAUSE_S, last_s=MAX_PAUSE_S)
         while True:
             try:
                 refused = await send()
             except TargetAway as error:
-                self._failed(str(error))
+                self._record_failure(str(error))
                 # Add jitter, so that the cluster's nodes do not all retry at the same moment.
                 await trio.sleep(max(error.retry_after_s, pauses.next_s() * self._rng.uniform(0.5, 1.0)))
                 continue
             except TargetRefuses as error:
                 if divisible and isinstance(error, RequestTooLarge):
                     raise
-                refused = Refused(count, str(error))
+                refused = RejectedItems(count, str(error))
             lost = min(refused.count, count)
             self.sent += count - lost
             self.remark = refused.reason or self.remark
@@ -109,10 +111,10 @@ class Delivery:
     def drop(self, count: int, reason: str) -> None:
         """Count items as lost, and report the reason as the export's current problem."""
         self.dropped += count
-        self._failed(reason)
+        self._record_failure(reason)
 
-    def _failed(self, reason: str) -> None:
+    def _record_failure(self, reason: str) -> None:
         if not self.problem:
             log.warning("export_failed", export=self._name, reason=reason)
         self.problem = reason
-        note_problem("export_failed", reason, subject=self._name, again_s=LONGEST_PAUSE_S)
+        record_problem("export_failed", reason, subject=self._name, again_s=MAX_PAUSE_S)

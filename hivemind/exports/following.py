@@ -24,7 +24,7 @@ async def follow_settings(fsm: StateMachine, read: Callable[[], S], act: Callabl
         settings = read()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(keep_running, "its settings", partial(act, settings))
-            await _changed(fsm, read, settings)
+            await _wait_for_settings_change(fsm, read, settings)
             nursery.cancel_scope.cancel()
 
 
@@ -43,7 +43,7 @@ async def follow_export(
     )
 
 
-async def _changed(fsm: StateMachine, read: Callable[[], S], settings: S) -> None:
+async def _wait_for_settings_change(fsm: StateMachine, read: Callable[[], S], settings: S) -> None:
     """Wait until `read` returns something other than `settings`."""
     while read() == settings:
         # Watch alerts too: one is raised when an export is suspended because of its owner, and resolved when it

@@ -58,10 +58,10 @@ class HttpTarget:
             headers["Authorization"] = authorization(login)
         if self._tenant_id:
             headers["X-Scope-OrgID"] = self._tenant_id
-        return await fetch_answer(self.endpoint, self._client.post(url, content=body, headers=headers))
+        return await fetch_response(self.endpoint, self._client.post(url, content=body, headers=headers))
 
 
-async def fetch_answer(name: str, request: Awaitable[httpx2.Response]) -> httpx2.Response:
+async def fetch_response(name: str, request: Awaitable[httpx2.Response]) -> httpx2.Response:
     """Await `request` and return its response. If there is none, raise TargetAway with the target's `name`."""
     try:
         return await request

@@ -21,16 +21,16 @@ from api.interfaces.exports import ExportStatus
 from consensus.model.namespace import short
 from consensus.model.observability_settings import LoggingSettings
 from consensus.model.setting import section_of
-from consensus.model.task import HOLDER, Task, TaskState, TaskStatus
+from consensus.model.task import NETWORK_HOLDER, Task, TaskState, TaskStatus
 from consensus.queries.owners import explain_stop
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.container_log import ContainerLog
-from hivemind.exports.courier import Courier
+from hivemind.exports.courier import LogShipper
 from hivemind.exports.delivery import Delivery, TargetAway, TargetRefuses
 from hivemind.exports.following import follow_export
-from hivemind.exports.log_lines import START, LogOrigin, LogPart
-from hivemind.exports.log_targets import log_target
+from hivemind.exports.log_lines import START, LogChunk, LogOrigin
+from hivemind.exports.log_targets import open_log_target
 from hivemind.exports.positions import Positions
 from runtime import labels
 from runtime.container_access import ContainerGone, GatewayError, LogLine
@@ -39,11 +39,11 @@ from runtime.supervision.restarts import keep_running
 
 log = structlog.get_logger()
 
-LOOK_S = 0.5
+MIN_SCAN_INTERVAL_S = 0.5
 """The minimum interval between two scans of the node's tasks."""
-AGAIN_S = 5.0
+RETRY_DELAY_S = 5.0
 """The delay before retrying after a container engine error."""
-GATHER_S = 1.0
+DAEMON_BATCH_INTERVAL_S = 1.0
 DAEMON = "hivemind"
 
 
@@ -111,9 +111,9 @@ class LogExport:
         settings = self._settings()
         origin = LogOrigin(node=self._node_id, container=DAEMON, id=f"{DAEMON}-test", level="info")
         line = LogLine("stderr", self._now_s(), b"This is a test of Hivemind's log export.")
-        async with log_target(settings, lambda: self._secret(settings)) as target:
+        async with open_log_target(settings, lambda: self._secret(settings)) as target:
             try:
-                refused = await target.send([LogPart(origin, START, [line])])
+                refused = await target.send([LogChunk(origin, START, [line])])
             except (TargetAway, TargetRefuses) as error:
                 return str(error)
         return refused.reason
@@ -129,13 +129,13 @@ class LogExport:
             self._positions.forget()
             return
         async with (
-            log_target(settings, lambda: self._secret(settings)) as target,
+            open_log_target(settings, lambda: self._secret(settings)) as target,
             trio.open_nursery() as nursery,
         ):
-            courier = Courier(target, self._delivery)
+            courier = LogShipper(target, self._delivery)
             nursery.start_soon(self._positions.run)
             nursery.start_soon(courier.run)
-            nursery.start_soon(self._send_own, courier, settings.level)
+            nursery.start_soon(self._send_daemon_log, courier, settings.level)
             audit = partial(self._audit.while_leading, partial(self._send_audit, settings, endpoint.set_at_s))
             nursery.start_soon(keep_running, "the audit log", audit)
             await self._follow_tasks(courier, nursery, endpoint.set_at_s)
@@ -145,21 +145,21 @@ class LogExport:
 
         That way, audit records do not queue behind container logs, and sending stops when this node loses leadership.
         """
-        async with log_target(settings, lambda: self._secret(settings)) as target:
-            await self._audit.send(Courier(target, self._delivery), self._delivery, begin_s)
+        async with open_log_target(settings, lambda: self._secret(settings)) as target:
+            await self._audit.send(LogShipper(target, self._delivery), self._delivery, begin_s)
 
-    async def _send_own(self, courier: Courier, level: str) -> None:
+    async def _send_daemon_log(self, courier: LogShipper, level: str) -> None:
         self._daemon.open(level)
         try:
             while True:
-                await trio.sleep(GATHER_S)
+                await trio.sleep(DAEMON_BATCH_INTERVAL_S)
                 for word, rows in itertools.groupby(self._daemon.take(), key=lambda row: row[0]):
                     origin = LogOrigin(node=self._node_id, container=DAEMON, id=f"{DAEMON}-{self._node_id}", level=word)
-                    await courier.give(LogPart(origin, START, [line for _, line in rows]), lambda: None)
+                    await courier.give(LogChunk(origin, START, [line for _, line in rows]), lambda: None)
         finally:
             self._daemon.close()
 
-    async def _follow_tasks(self, courier: Courier, nursery: trio.Nursery, begin_s: float) -> None:
+    async def _follow_tasks(self, courier: LogShipper, nursery: trio.Nursery, begin_s: float) -> None:
         """Start a log reader for each container on this node as it appears.
 
         `begin_s` is when the export was enabled.
@@ -171,7 +171,7 @@ class LogExport:
             for task in state.list_node_tasks(self._node_id):
                 if task.status.state < TaskState.STARTING:
                     continue
-                for name in ("", *(name for name in task.containers if name != HOLDER)):
+                for name in ("", *(name for name in task.containers if name != NETWORK_HOLDER)):
                     origin = self._origin(task, name)
                     present.add(origin.id)
                     if origin.id not in known:
@@ -181,13 +181,13 @@ class LogExport:
             known = present
             self._positions.keep_only(present)
             await self._fsm.watch.wait_past(index)
-            await trio.sleep(LOOK_S)
+            await trio.sleep(MIN_SCAN_INTERVAL_S)
 
     def _origin(self, task: Task, name: str) -> LogOrigin:
         return LogOrigin(
             node=self._node_id,
             container=f"{task.name}/{name}" if name else task.name,
-            id=labels.beside(task.id, name) if name else task.id,
+            id=labels.side_container_id(task.id, name) if name else task.id,
             namespace=self._fsm.state.resolve_spec(task).namespace,
             app=short(task.app),
         )
@@ -203,7 +203,7 @@ class LogExport:
                     self._delivery.drop(1, f"{task.name} was removed before its log was sent")
             except GatewayError as error:
                 log.info("log_not_read", container=task.name, reason=str(error))
-                await trio.sleep(AGAIN_S)
+                await trio.sleep(RETRY_DELAY_S)
                 continue
             seen = await self._next_run(seen, name)
 

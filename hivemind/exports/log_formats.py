@@ -17,7 +17,7 @@ import msgspec
 from msgspec import Struct
 
 from hivemind.exports import protobuf
-from hivemind.exports.log_lines import LogOrigin, LogPart, nanoseconds
+from hivemind.exports.log_lines import LogChunk, LogOrigin, to_nanoseconds
 
 LOKI_LINE_BYTES = 250_000
 """The maximum line size for Loki, which by default rejects lines over 256 KB (`max_line_size`)."""
@@ -29,7 +29,7 @@ _SEVERITIES = {"debug": (5, 7), "info": (9, 6), "warning": (13, 4), "error": (17
 """Maps a log level to its (OTLP, syslog) severity."""
 
 
-def severity(origin: LogOrigin, stream: str) -> tuple[int, int]:
+def map_severity(origin: LogOrigin, stream: str) -> tuple[int, int]:
     """Return a line's (OTLP, syslog) severity.
 
     A container's stderr output counts only as a notice, because it is often not an error.
@@ -51,7 +51,7 @@ class _Item(Struct, frozen=True):
     error: Any = None
 
 
-class _BulkAnswer(Struct, frozen=True):
+class _BulkResponse(Struct, frozen=True):
     errors: bool
     items: list[dict[str, _Item]] = []
 
@@ -68,7 +68,7 @@ class BulkResult(Struct, frozen=True):
     reason: str
 
 
-def bulk(parts: Sequence[LogPart], index: str) -> bytes:
+def encode_bulk(parts: Sequence[LogChunk], index: str) -> bytes:
     """Encode a body for Elasticsearch's ``_bulk`` API.
 
     Document IDs are stable, so a retry stores no line twice.
@@ -94,18 +94,18 @@ def bulk(parts: Sequence[LogPart], index: str) -> bytes:
     return b"\n".join(rows) + b"\n"
 
 
-def bulk_result(body: bytes) -> BulkResult:
+def parse_bulk_response(body: bytes) -> BulkResult:
     """Parse a ``_bulk`` response. Raises msgspec.DecodeError if the body is not from Elasticsearch."""
-    answer = msgspec.json.decode(body, type=_BulkAnswer)
+    answer = msgspec.json.decode(body, type=_BulkResponse)
     if not answer.errors:
         return BulkResult(False, 0, "")
     failed = [item for row in answer.items for item in row.values() if item.status >= 400 and item.status != 409]
-    refused = sum(map(_is_final, failed))  # 409 means that an earlier attempt has stored the line.
-    first = min(failed, key=_is_final, default=None)
+    refused = sum(map(_is_permanent_error, failed))  # 409 means that an earlier attempt has stored the line.
+    first = min(failed, key=_is_permanent_error, default=None)
     return BulkResult(refused < len(failed), refused, "" if first is None else _explain(first))
 
 
-def _is_final(item: _Item) -> bool:
+def _is_permanent_error(item: _Item) -> bool:
     """Return whether an item's error is caused by the line itself, so that a retry is pointless.
 
     Other errors, such as a missing privilege or index, are also reported per line, but can be retried.
@@ -132,14 +132,14 @@ class LokiStream(Struct, frozen=True):
     values: list[tuple[str, str]]
 
 
-def list_loki_streams(parts: Sequence[LogPart], source: str) -> list[LokiStream]:
+def list_loki_streams(parts: Sequence[LogChunk], source: str) -> list[LokiStream]:
     """Group lines into one Loki stream per container and output stream. `source` is added as a label to all."""
     found: dict[tuple[LogOrigin, str], list[tuple[str, str]]] = {}
     for part in parts:
         for time_ns, number, line in part.numbered():
             values = found.setdefault((part.origin, line.stream), [])
             # Loki measures a line's length after invalid bytes are replaced.
-            pieces = _pieces(line.text.decode("utf-8", "replace").encode(), LOKI_LINE_BYTES)
+            pieces = _split_utf8(line.text.decode("utf-8", "replace").encode(), LOKI_LINE_BYTES)
             # Offset equal timestamps by nanoseconds, to preserve the order of the lines.
             values += ((str(time_ns + min(at, 999)), piece.decode()) for at, piece in enumerate(pieces, number))
     return [LokiStream(_label(origin, stream, source), values) for (origin, stream), values in found.items()]
@@ -165,12 +165,12 @@ def encode_loki_push(streams: Sequence[LokiStream]) -> bytes:
 # -- OTLP
 
 
-def otlp(parts: Sequence[LogPart], source: str) -> bytes:
+def encode_otlp(parts: Sequence[LogChunk], source: str) -> bytes:
     """Encode log lines as an OTLP ExportLogsServiceRequest."""
     return b"".join(protobuf.data(1, _resource_logs(part, source)) for part in parts)
 
 
-def _resource_logs(part: LogPart, source: str) -> bytes:
+def _resource_logs(part: LogChunk, source: str) -> bytes:
     origin = part.origin
     resource = {
         "service.name": origin.app or source,
@@ -182,35 +182,37 @@ def _resource_logs(part: LogPart, source: str) -> bytes:
     records = b"".join(
         protobuf.data(
             2,
-            protobuf.fixed64(1, time_ns)
-            + protobuf.varint(2, severity(origin, line.stream)[0])
+            protobuf.encode_fixed64(1, time_ns)
+            + protobuf.encode_varint(2, map_severity(origin, line.stream)[0])
             + (protobuf.data(3, origin.level.encode()) if origin.level else b"")
             + protobuf.data(5, protobuf.any_value(line.text.decode("utf-8", "replace")))
-            + protobuf.attributes(6, {"log.iostream": line.stream})
-            + protobuf.fixed64(11, time_ns),
+            + protobuf.encode_attributes(6, {"log.iostream": line.stream})
+            + protobuf.encode_fixed64(11, time_ns),
         )
         for time_ns, _, line in part.numbered()
     )
-    return protobuf.data(1, protobuf.attributes(1, resource)) + protobuf.data(2, records)
+    return protobuf.data(1, protobuf.encode_attributes(1, resource)) + protobuf.data(2, records)
 
 
 # -- syslog
 
 
-def syslog(parts: Sequence[LogPart], source: str) -> Iterator[bytes]:
+def encode_syslog(parts: Sequence[LogChunk], source: str) -> Iterator[bytes]:
     """Yield an unframed syslog message for each line, or several for a long line."""
     for part in parts:
         origin = part.origin
-        host, app, process = (_word(text) for text in (origin.node, origin.app or source, origin.container))
-        data = f'[hivemind@{_ENTERPRISE} namespace="{_quoted(origin.namespace)}" id="{_quoted(origin.id)}"]'
+        host, app, process = (
+            _sanitize_header_field(text) for text in (origin.node, origin.app or source, origin.container)
+        )
+        data = f'[hivemind@{_ENTERPRISE} namespace="{_quote(origin.namespace)}" id="{_quote(origin.id)}"]'
         for line in part.lines:
-            priority = 8 + severity(origin, line.stream)[1]  # facility 1: user-level messages
-            head = f"<{priority}>1 {_rfc3339(nanoseconds(line.timestamp_s))} {host} {app[:48]} {process} - {data} "
-            for piece in _pieces(line.text, SYSLOG_BYTES - len(head)):
+            priority = 8 + map_severity(origin, line.stream)[1]  # facility 1: user-level messages
+            head = f"<{priority}>1 {_rfc3339(to_nanoseconds(line.timestamp_s))} {host} {app[:48]} {process} - {data} "
+            for piece in _split_utf8(line.text, SYSLOG_BYTES - len(head)):
                 yield head.encode() + piece
 
 
-def _pieces(text: bytes, size: int) -> Iterator[bytes]:
+def _split_utf8(text: bytes, size: int) -> Iterator[bytes]:
     """Split `text` into chunks of at most `size` bytes, without splitting a UTF-8 character."""
     while len(text) > size:
         end = next((end for end in range(size, size - 4, -1) if text[end] & 0xC0 != 0x80), size)
@@ -219,17 +221,17 @@ def _pieces(text: bytes, size: int) -> Iterator[bytes]:
     yield text
 
 
-def framed(messages: Iterator[bytes]) -> bytes:
+def frame_messages(messages: Iterator[bytes]) -> bytes:
     """Join syslog messages for TCP or TLS, prefixing each with its length."""
     return b"".join(b"%d %s" % (len(message), message) for message in messages)
 
 
-def _word(text: str) -> str:
+def _sanitize_header_field(text: str) -> str:
     """Sanitise `text` for a syslog header field, which allows only printable ASCII without spaces."""
     return "".join(char if "!" <= char <= "~" else "_" for char in text)[:128] or "-"
 
 
-def _quoted(text: str) -> str:
+def _quote(text: str) -> str:
     return text.replace("\\", "\\\\").replace('"', '\\"').replace("]", "\\]")
 
 

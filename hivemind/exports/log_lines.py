@@ -30,7 +30,7 @@ class Position(Struct, frozen=True, array_like=True):
 START = Position(0.0, 0)
 
 
-class Resumed:
+class ResumeFilter:
     """Skips the already exported lines when a log is reread from a position's timestamp.
 
     If the lines at the position are no longer in the log, later lines may be missing too. A notice about the gap is
@@ -74,17 +74,17 @@ class LogOrigin(Struct, frozen=True, kw_only=True):
     level: str = ""
 
 
-class LogPart(Struct, frozen=True):
+class LogChunk(Struct, frozen=True):
     """Consecutive log lines from one container. `start` is the position just before the first line."""
 
     origin: LogOrigin
     start: Position
     lines: LogLines
 
-    def halves(self) -> tuple[LogPart, LogPart]:
+    def halves(self) -> tuple[LogChunk, LogChunk]:
         """Split into two halves. Requires at least two lines."""
         first, second = self.lines[: len(self.lines) // 2], self.lines[len(self.lines) // 2 :]
-        return LogPart(self.origin, self.start, first), LogPart(self.origin, self.start.after(first), second)
+        return LogChunk(self.origin, self.start, first), LogChunk(self.origin, self.start.after(first), second)
 
     def numbered(self) -> Iterator[tuple[int, int, LogLine]]:
         """Yield (timestamp in nanoseconds, number among lines with that timestamp, line) for each line.
@@ -96,10 +96,10 @@ class LogPart(Struct, frozen=True):
             if line.timestamp_s != time_s:
                 time_s, count = line.timestamp_s, 0
             count += 1
-            yield nanoseconds(time_s), count, line
+            yield to_nanoseconds(time_s), count, line
 
 
-def nanoseconds(time_s: float) -> int:
+def to_nanoseconds(time_s: float) -> int:
     """Convert Unix seconds to nanoseconds, rounded to 100 ns.
 
     Distinct floats stay distinct, because they are at least 119 ns apart.
@@ -108,6 +108,6 @@ def nanoseconds(time_s: float) -> int:
     return int(seconds) * 10**9 + round(fraction * 1e7) * 100
 
 
-def size_of(lines: LogLines) -> int:
+def estimate_size(lines: LogLines) -> int:
     """Estimate the memory use of `lines`, in bytes."""
     return sum(len(line.text) for line in lines) + 200 * len(lines)

@@ -12,9 +12,9 @@ import trio
 
 from consensus.model.observability_settings import LoggingSettings
 from hivemind.exports import answers, log_formats
-from hivemind.exports.delivery import Refused, RequestTooLarge, TargetAway, TargetRefuses
+from hivemind.exports.delivery import RejectedItems, RequestTooLarge, TargetAway, TargetRefuses
 from hivemind.exports.http_target import HttpTarget
-from hivemind.exports.log_lines import LogPart
+from hivemind.exports.log_lines import LogChunk
 from hivemind.exports.syslog import Syslog
 
 LOKI_PATH = "/loki/api/v1/push"
@@ -22,20 +22,20 @@ OTLP_PATH = "/v1/logs"
 
 
 class LogTarget(Protocol):
-    async def send(self, parts: Sequence[LogPart]) -> Refused:
+    async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
         """Send log lines once, and return how many the target rejected. Raises TargetAway or TargetRefuses."""
         ...
 
 
 @asynccontextmanager
-async def log_target(settings: LoggingSettings, login: Callable[[], bytes | None]) -> AsyncIterator[LogTarget]:
+async def open_log_target(settings: LoggingSettings, login: Callable[[], bytes | None]) -> AsyncIterator[LogTarget]:
     """Open the log target that matches the configured endpoint. For `login`, see HttpTarget."""
     endpoint, index = settings.endpoint, settings.index
     try:
         url = urlsplit(endpoint)
         port = url.port
     except ValueError as error:
-        yield Unusable(f"{endpoint} is not a valid URL: {error}")
+        yield InvalidTarget(f"{endpoint} is not a valid URL: {error}")
         return
     if url.scheme.startswith("syslog"):
         target = Syslog(url.scheme, url.hostname or "", port, index)
@@ -53,7 +53,7 @@ async def log_target(settings: LoggingSettings, login: Callable[[], bytes | None
             yield Elasticsearch(http, index)
 
 
-class Unusable:
+class InvalidTarget:
     """A placeholder target for an invalid endpoint that an older version stored.
 
     Lines wait until it is corrected.
@@ -62,7 +62,7 @@ class Unusable:
     def __init__(self, reason: str) -> None:
         self._reason = reason
 
-    async def send(self, parts: Sequence[LogPart]) -> Refused:
+    async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
         await trio.lowlevel.checkpoint()
         raise TargetAway(self._reason)
 
@@ -73,19 +73,19 @@ class Elasticsearch:
         self._url = f"{http.endpoint.rstrip('/')}/_bulk"
         self._index = index
 
-    async def send(self, parts: Sequence[LogPart]) -> Refused:
-        body = await trio.to_thread.run_sync(log_formats.bulk, parts, self._index)
+    async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
+        body = await trio.to_thread.run_sync(log_formats.encode_bulk, parts, self._index)
         answer = await self._http.post(self._url, body, "application/x-ndjson")
         # Per-line errors arrive inside a successful response, so an error status is always about the URL or the server.
         answers.check_export(self._http.endpoint, answer, final=())
         try:
-            result = await trio.to_thread.run_sync(log_formats.bulk_result, answer.content)
+            result = await trio.to_thread.run_sync(log_formats.parse_bulk_response, answer.content)
         except msgspec.DecodeError as error:
             raise TargetAway(f"{self._http.endpoint} is not an Elasticsearch server: {error}") from error
         reason = f"{self._http.endpoint}: {answers.shorten(result.reason)}"
         if result.repeat:
             raise TargetAway(reason)
-        return Refused(result.refused, reason) if result.refused else Refused()
+        return RejectedItems(result.refused, reason) if result.refused else RejectedItems()
 
 
 class Loki:
@@ -95,11 +95,11 @@ class Loki:
         self._http = http
         self._source = source
 
-    async def send(self, parts: Sequence[LogPart]) -> Refused:
+    async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
         streams = await trio.to_thread.run_sync(log_formats.list_loki_streams, parts, self._source)
         return await self._push(streams, divisible=sum(len(part.lines) for part in parts) > 1)
 
-    async def _push(self, streams: Sequence[log_formats.LokiStream], *, divisible: bool = False) -> Refused:
+    async def _push(self, streams: Sequence[log_formats.LokiStream], *, divisible: bool = False) -> RejectedItems:
         """Push `streams` to Loki. After a 400 response, Loki has still stored the valid lines.
 
         If the request exceeds Loki's rate limit and is `divisible`, raise RequestTooLarge. Otherwise it is retried,
@@ -109,17 +109,17 @@ class Loki:
         body = await trio.to_thread.run_sync(log_formats.encode_loki_push, streams)
         answer = await self._http.post(endpoint, body, "application/json")
         if divisible and answers.exceeds_loki_rate(answer):
-            raise RequestTooLarge(answers.explain_answer(endpoint, answer))
+            raise RequestTooLarge(answers.explain_response(endpoint, answer))
         try:
-            answers.check_export(endpoint, answer, answers.FINAL)
+            answers.check_export(endpoint, answer, answers.PERMANENT_STATUSES)
         except TargetRefuses as error:
             if answer.status_code != 400 or isinstance(error, RequestTooLarge):
                 raise
             count = answers.count_loki_refusals(answer.text, len(streams))
             if count is not None or len(streams) == 1:
-                return Refused(len(streams[0].values) if count is None else count, str(error))
-            return Refused(await self._count_refused(streams), str(error))
-        return Refused()
+                return RejectedItems(len(streams[0].values) if count is None else count, str(error))
+            return RejectedItems(await self._count_refused(streams), str(error))
+        return RejectedItems()
 
     async def _count_refused(self, streams: Sequence[log_formats.LokiStream]) -> int:
         """Count the rejected lines by resending each stream separately. Loki ignores lines that it already has."""
@@ -140,8 +140,8 @@ class OtlpReceiver:
         self._http = http
         self._source = source
 
-    async def send(self, parts: Sequence[LogPart]) -> Refused:
-        body = await trio.to_thread.run_sync(log_formats.otlp, parts, self._source)
+    async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
+        body = await trio.to_thread.run_sync(log_formats.encode_otlp, parts, self._source)
         answer = await self._http.post(self._http.endpoint, body, answers.PROTOBUF)
-        answers.check_export(self._http.endpoint, answer, answers.FINAL_IN_OTLP)
+        answers.check_export(self._http.endpoint, answer, answers.OTLP_PERMANENT_STATUSES)
         return answers.read_partial_success(answer)

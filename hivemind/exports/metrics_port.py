@@ -16,8 +16,8 @@ from consensus.model.setting import section_of
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.following import follow_settings
 from runtime.registry.http import serve_connection
-from runtime.registry.messages import RegistryAnswer, RegistryRequest
-from runtime.supervision.problems import note_problem
+from runtime.registry.messages import RegistryRequest, RegistryResponse
+from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
 
@@ -73,22 +73,24 @@ class MetricsPort:
                 if not self._problem:
                     log.warning("metrics_port_closed", port=settings.port, reason=reason)
                 self._problem = f"port {settings.port} cannot be opened: {reason}"
-                note_problem("metrics_port_closed", self._problem, again_s=RETRY_S)
+                record_problem("metrics_port_closed", self._problem, again_s=RETRY_S)
                 await trio.sleep(RETRY_S)
                 continue
             self._open = settings
-            await trio.serve_listeners(partial(serve_connection, handler=partial(self._answer, settings)), listeners)
+            await trio.serve_listeners(
+                partial(serve_connection, handler=partial(self._handle_request, settings)), listeners
+            )
 
-    async def _answer(self, settings: MetricsSettings, request: RegistryRequest) -> RegistryAnswer:
+    async def _handle_request(self, settings: MetricsSettings, request: RegistryRequest) -> RegistryResponse:
         if request.path != settings.path:
-            return _answer(404, f"the metrics are at {settings.path}\n".encode(), _TEXT)
+            return _make_response(404, f"the metrics are at {settings.path}\n".encode(), _TEXT)
         if request.method not in ("GET", "HEAD"):
-            return _answer(405, b"expected GET\n", _TEXT, Allow="GET, HEAD")
+            return _make_response(405, b"expected GET\n", _TEXT, Allow="GET, HEAD")
         groups = settings.collectors.split(",") if settings.collectors else COLLECTORS
         self._answered += 1
-        return _answer(200, self._render(groups), CONTENT_TYPE_LATEST)
+        return _make_response(200, self._render(groups), CONTENT_TYPE_LATEST)
 
 
-def _answer(status: int, body: bytes, content_type: str, **headers: str) -> RegistryAnswer:
+def _make_response(status: int, body: bytes, content_type: str, **headers: str) -> RegistryResponse:
     headers = {"Content-Type": content_type, "Content-Length": str(len(body)), **headers}
-    return RegistryAnswer(status=status, headers=headers, body=body)
+    return RegistryResponse(status=status, headers=headers, body=body)

@@ -14,7 +14,7 @@ from hivemind.exports.log_lines import Position
 
 log = structlog.get_logger()
 
-SAVE_S = 2.0
+SAVE_INTERVAL_S = 2.0
 """How often positions are saved. After a crash, the lines from this interval may be sent again."""
 
 
@@ -58,7 +58,7 @@ class Positions:
         """Save changes periodically until cancelled, and once more on exit."""
         try:
             while True:
-                await trio.sleep(SAVE_S)
+                await trio.sleep(SAVE_INTERVAL_S)
                 if self._changed:
                     data = self._encoded()
                     await trio.to_thread.run_sync(self._save, data)

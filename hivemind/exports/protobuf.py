@@ -10,12 +10,12 @@ from itertools import islice
 from typing import Any
 
 
-def varint(number: int, value: int) -> bytes:
+def encode_varint(number: int, value: int) -> bytes:
     """Encode a field of type uint64, enum or bool."""
     return _raw_varint(number << 3) + _raw_varint(value)
 
 
-def fixed64(number: int, value: int) -> bytes:
+def encode_fixed64(number: int, value: int) -> bytes:
     return _raw_varint(number << 3 | 1) + value.to_bytes(8, "little")
 
 
@@ -24,7 +24,7 @@ def data(number: int, value: bytes) -> bytes:
     return _raw_varint(number << 3 | 2) + _raw_varint(len(value)) + value
 
 
-def attributes(number: int, values: Mapping[str, str | int]) -> bytes:
+def encode_attributes(number: int, values: Mapping[str, str | int]) -> bytes:
     """Encode a repeated field of OTLP KeyValue messages, omitting empty strings."""
     return b"".join(
         data(number, data(1, key.encode()) + data(2, any_value(value))) for key, value in values.items() if value != ""
@@ -33,7 +33,7 @@ def attributes(number: int, values: Mapping[str, str | int]) -> bytes:
 
 def any_value(value: str | int) -> bytes:
     """Encode an OTLP AnyValue."""
-    return varint(3, value) if isinstance(value, int) else data(1, value.encode("utf-8", "replace"))
+    return encode_varint(3, value) if isinstance(value, int) else data(1, value.encode("utf-8", "replace"))
 
 
 def _raw_varint(value: int) -> bytes:
@@ -45,7 +45,7 @@ def _raw_varint(value: int) -> bytes:
     return bytes(parts)
 
 
-def fields(message: bytes) -> dict[int, Any]:
+def decode_fields(message: bytes) -> dict[int, Any]:
     """Decode a message's varint and length-delimited fields, by field number.
 
     Raises ValueError if it is truncated.

@@ -18,8 +18,8 @@ from collections.abc import Sequence
 import trio
 
 from hivemind.exports import log_formats
-from hivemind.exports.delivery import Refused, TargetAway
-from hivemind.exports.log_lines import LogPart
+from hivemind.exports.delivery import RejectedItems, TargetAway
+from hivemind.exports.log_lines import LogChunk
 from runtime.outgoing_tls import make_client_context
 from runtime.request_errors import describe_error
 
@@ -27,7 +27,7 @@ PORT = 514
 TLS_PORT = 6514
 TIMEOUT_S = 15.0
 """How long a connection may stall before it times out."""
-_PIECE_BYTES = 64 * 1024
+_CHUNK_BYTES = 64 * 1024
 _POLL_S = 0.01
 _ICMP_WAIT_S = 0.05
 """How long to wait for an ICMP "port unreachable" error after sending over UDP."""
@@ -43,7 +43,7 @@ class Syslog:
         self._source = source
         self._connection: _Connection | None = None
 
-    async def send(self, parts: Sequence[LogPart]) -> Refused:
+    async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
         try:
             if self._kind:
                 await self._send_framed(parts)
@@ -53,10 +53,10 @@ class Syslog:
         except (OSError, UnicodeError, trio.BrokenResourceError, trio.TooSlowError) as error:
             await self.aclose()
             raise TargetAway(f"syslog at {self._host}:{self._port}: {_explain(error)}") from error
-        return Refused()
+        return RejectedItems()
 
-    async def _send_framed(self, parts: Sequence[LogPart]) -> None:
-        data = await trio.to_thread.run_sync(log_formats.framed, log_formats.syslog(parts, self._source))
+    async def _send_framed(self, parts: Sequence[LogChunk]) -> None:
+        data = await trio.to_thread.run_sync(log_formats.frame_messages, log_formats.encode_syslog(parts, self._source))
         if self._connection is not None and self._connection.is_closed():
             await self.aclose()
         if self._connection is None:
@@ -66,7 +66,7 @@ class Syslog:
             self._connection = _Connection(tcp, context, self._host)
         await self._connection.deliver(data)
 
-    async def _send_datagrams(self, parts: Sequence[LogPart]) -> None:
+    async def _send_datagrams(self, parts: Sequence[LogChunk]) -> None:
         found = await trio.socket.getaddrinfo(self._host, self._port, type=socket.SOCK_DGRAM)
         # Try every address, because the server may listen only on IPv4 or only on IPv6.
         for family, _, _, _, address in found:
@@ -74,7 +74,7 @@ class Syslog:
                 with trio.socket.socket(family, socket.SOCK_DGRAM) as sender:
                     # Only a connected socket gets the errors that ICMP reports.
                     await sender.connect(address)
-                    for message in log_formats.syslog(parts, self._source):
+                    for message in log_formats.encode_syslog(parts, self._source):
                         await sender.send(message)
                     with trio.move_on_after(_ICMP_WAIT_S):
                         await sender.recv(1)
@@ -109,8 +109,8 @@ class _Connection:
     async def deliver(self, data: bytes) -> None:
         """Send `data`, and wait until it is acknowledged. Raises OSError, BrokenResourceError and TooSlowError."""
         with trio.fail_after(TIMEOUT_S) as scope:
-            for start in range(0, len(data), _PIECE_BYTES):
-                await self.stream.send_all(data[start : start + _PIECE_BYTES])
+            for start in range(0, len(data), _CHUNK_BYTES):
+                await self.stream.send_all(data[start : start + _CHUNK_BYTES])
                 scope.deadline = trio.current_time() + TIMEOUT_S
             left = self._count_unacknowledged()
             while left:

@@ -16,20 +16,20 @@ from consensus.model.setting import section_of
 from consensus.queries.owners import explain_stop
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports import answers, trace_formats
-from hivemind.exports.delivery import Delivery, Refused, TargetAway, TargetRefuses
+from hivemind.exports.delivery import Delivery, RejectedItems, TargetAway, TargetRefuses
 from hivemind.exports.following import follow_export
 from hivemind.exports.http_target import HttpTarget
 from hivemind.exports.spans import Span, SpanId
 
 JAEGER_PATH = "/api/traces"
 OTLP_PATH = "/v1/traces"
-WAITING_SPANS = 4096
+MAX_QUEUED_SPANS = 4096
 """The size of the span queue, about 2 MB.
 
 If it overflows while the target is down, the oldest spans are dropped.
 """
 BATCH_SPANS = 512
-GATHER_S = 1.0
+BATCH_INTERVAL_S = 1.0
 
 
 class TraceExport:
@@ -62,7 +62,7 @@ class TraceExport:
 
     def keep(self, span: Span) -> None:
         """Queue `span` for export. Never blocks."""
-        if len(self._waiting) >= WAITING_SPANS:
+        if len(self._waiting) >= MAX_QUEUED_SPANS:
             self._waiting.popleft()
             self._delivery.drop(1, self._delivery.problem or "more spans than the target accepts")
         self._waiting.append(span)
@@ -94,7 +94,7 @@ class TraceExport:
             return
         async with self._target(settings) as target:
             while True:
-                await trio.sleep(GATHER_S)
+                await trio.sleep(BATCH_INTERVAL_S)
                 while batch := [self._waiting.popleft() for _ in range(min(BATCH_SPANS, len(self._waiting)))]:
                     try:
                         await self._delivery.insist(partial(self._send, target, settings, batch), len(batch))
@@ -105,14 +105,18 @@ class TraceExport:
     def _target(self, settings: TracingSettings) -> HttpTarget:
         return HttpTarget(settings.endpoint, lambda: self._login(settings.secret) if settings.secret else None)
 
-    async def _send(self, target: HttpTarget, settings: TracingSettings, spans: Sequence[Span]) -> Refused:
+    async def _send(self, target: HttpTarget, settings: TracingSettings, spans: Sequence[Span]) -> RejectedItems:
         try:
             where, path = settings.endpoint, urlsplit(settings.endpoint).path
         except ValueError as error:
             raise TargetAway(f"{settings.endpoint} is not a valid URL: {error}") from None
-        encode, content_type, final = trace_formats.otlp, answers.PROTOBUF, answers.FINAL_IN_OTLP
+        encode, content_type, final = trace_formats.encode_otlp, answers.PROTOBUF, answers.OTLP_PERMANENT_STATUSES
         if path.rstrip("/").endswith(JAEGER_PATH):
-            encode, content_type, final = trace_formats.jaeger, "application/x-thrift", answers.FINAL
+            encode, content_type, final = (
+                trace_formats.encode_jaeger,
+                "application/x-thrift",
+                answers.PERMANENT_STATUSES,
+            )
         elif not path.strip("/"):
             where = where.rstrip("/") + OTLP_PATH
         body = encode(spans, settings.service_name, self._node_id)

@@ -20,9 +20,9 @@ _STRING_TAG, _BOOL_TAG = 0, 2
 _FLAG_SAMPLED = 1
 
 
-def otlp(spans: Sequence[Span], service: str, node: str) -> bytes:
+def encode_otlp(spans: Sequence[Span], service: str, node: str) -> bytes:
     """Encode spans as an OTLP ExportTraceServiceRequest."""
-    resource = protobuf.attributes(1, {"service.name": service, "host.name": node})
+    resource = protobuf.encode_attributes(1, {"service.name": service, "host.name": node})
     scope_spans = b"".join(protobuf.data(2, _otlp_span(span)) for span in spans)
     return protobuf.data(1, protobuf.data(1, resource) + protobuf.data(2, scope_spans))
 
@@ -32,20 +32,20 @@ def _otlp_span(span: Span) -> bytes:
         protobuf.data(1, span.id.trace),
         protobuf.data(2, span.id.span),
         protobuf.data(5, span.name.encode()),
-        protobuf.varint(6, _SERVER if span.is_request else _INTERNAL),
-        protobuf.fixed64(7, _nanoseconds(span.begin_s)),
-        protobuf.fixed64(8, _nanoseconds(span.end_s)),
-        protobuf.attributes(9, span.attributes),
+        protobuf.encode_varint(6, _SERVER if span.is_request else _INTERNAL),
+        protobuf.encode_fixed64(7, _nanoseconds(span.begin_s)),
+        protobuf.encode_fixed64(8, _nanoseconds(span.end_s)),
+        protobuf.encode_attributes(9, span.attributes),
     ]
     if span.parent:
         fields.append(protobuf.data(4, span.parent))
     if span.error:
-        status = protobuf.data(2, span.error.encode("utf-8", "replace")) + protobuf.varint(3, _STATUS_ERROR)
+        status = protobuf.data(2, span.error.encode("utf-8", "replace")) + protobuf.encode_varint(3, _STATUS_ERROR)
         fields.append(protobuf.data(15, status))
     return b"".join(fields)
 
 
-def jaeger(spans: Sequence[Span], service: str, node: str) -> bytes:
+def encode_jaeger(spans: Sequence[Span], service: str, node: str) -> bytes:
     """Encode spans as a Jaeger Thrift Batch."""
     process = _string(1, service) + _list(2, [_tag("hostname", node)]) + _STOP
     return _field(_STRUCT, 1, process) + _list(2, [_jaeger_span(span) for span in spans]) + _STOP

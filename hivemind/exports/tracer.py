@@ -46,7 +46,7 @@ class RequestTracer:
         if not sampled:
             yield ""
             return
-        with self._measured(name, trace, parent, is_request=True) as span:
+        with self._record_span(name, trace, parent, is_request=True) as span:
             yield span
 
     @contextmanager
@@ -55,11 +55,11 @@ class RequestTracer:
             yield ""
             return
         above = SpanId.parse(parent)
-        with self._measured(name, above.trace, above.span, is_request=False) as span:
+        with self._record_span(name, above.trace, above.span, is_request=False) as span:
             yield span
 
     @contextmanager
-    def _measured(self, name: str, trace: bytes, parent: bytes, *, is_request: bool) -> Iterator[str]:
+    def _record_span(self, name: str, trace: bytes, parent: bytes, *, is_request: bool) -> Iterator[str]:
         own, begin_s, error = SpanId(trace, self._rng.randbytes(8)), self._now_s(), ""
         try:
             yield str(own)

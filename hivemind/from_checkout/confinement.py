@@ -19,11 +19,11 @@ from pathlib import Path
 from typing import Any
 
 from hivemind import own_packages
-from hivemind.from_checkout.paths import LEADS_OUT
+from hivemind.from_checkout.paths import ESCAPES_CHECKOUT_MESSAGE
 
-_OPENING = frozenset({"open", "os.listdir", "os.scandir"})
-_STARTING = frozenset({"subprocess.Popen", "os.system", "os.exec", "os.posix_spawn", "os.fork"})
-_WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT
+_FILE_OPEN_EVENTS = frozenset({"open", "os.listdir", "os.scandir"})
+_PROCESS_START_EVENTS = frozenset({"subprocess.Popen", "os.system", "os.exec", "os.posix_spawn", "os.fork"})
+_WRITE_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 _LIBRARIES = ("/lib", "/lib64", "/usr/lib", "/usr/lib64", "/usr/local/lib", "/etc/ld.so.cache", "/nix/store")
 """Where the dynamic linker looks when an extension module is imported."""
 
@@ -66,11 +66,11 @@ def restrict_by_hook(checkout: Path, program: list[Path], scratch: Path | None, 
         return not writes and any(map(real.is_relative_to, places))
 
     def check(event: str, arguments: tuple[Any, ...]) -> None:
-        if event in _OPENING and not isinstance(arguments[0], int):
+        if event in _FILE_OPEN_EVENTS and not isinstance(arguments[0], int):
             path = os.fsdecode(arguments[0] or ".")
-            if not is_allowed(path, writes=event == "open" and bool(arguments[2] & _WRITING)):
-                raise PermissionError(errno.EACCES, LEADS_OUT, path)
-        elif event in _STARTING:
+            if not is_allowed(path, writes=event == "open" and bool(arguments[2] & _WRITE_FLAGS)):
+                raise PermissionError(errno.EACCES, ESCAPES_CHECKOUT_MESSAGE, path)
+        elif event in _PROCESS_START_EVENTS:
             raise PermissionError(errno.EACCES, "a deploy from git starts no programs")
         elif event == "socket.connect" and tuple(arguments[1][:2]) != api:
             raise PermissionError(errno.EACCES, "a deploy from git connects only to its cluster")

@@ -26,7 +26,7 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.manifests import limit_files, read_documents
 from hivemind.deploying.project import deploy_project
-from hivemind.deploying.project_files import Application, read_project
+from hivemind.deploying.project_files import ApplicationOptions, read_project
 from hivemind.deploying.sops import KEY_VARIABLE, Keyring
 from hivemind.deploying.stack_deploy import make_deploys_path
 from hivemind.deploying.stack_inputs import fetch_stack_variables
@@ -37,9 +37,9 @@ from hivemind.watching.changes import show_changes
 from hivemind.watching.connection import OutputConnection
 from hivemind.watching.events import print_event
 from hivemind.watching.stack_progress import wait_for_submission
-from runtime.pipelines.deploy_request import HIDE, READ, WAITS, DeployRequest
+from runtime.pipelines.deploy_request import MASK_PREFIX, READ_PATH_PREFIX, WAITING_MARKER, DeployRequest
 
-_HOOK_START_S = 600.0
+_HOOK_START_TIMEOUT_S = 600.0
 """How long a Helm hook may take to start. Once it is running, only the pipeline's timeout limits it."""
 _SCRIPT_KEYS = ("command", "args", "data", "stringData")
 """The keys under which manifests and values contain scripts.
@@ -58,7 +58,7 @@ def deploy_files(connection: OutputConnection, request: DeployRequest) -> None:
         _deploy_folder(connection, request, checkout, folder)
     finally:
         for path in checkout.list_used(folder):
-            click.echo(READ + path)
+            click.echo(READ_PATH_PREFIX + path)
 
 
 def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkout: Checkout, folder: Path) -> None:
@@ -98,7 +98,7 @@ def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkou
             submission = _deploy_manifests(connection, request, checkout, files, variables)
     if submission.response["objects"]:
         show_changes(connection, submission.merge_deferred())
-    click.echo(WAITS)
+    click.echo(WAITING_MARKER)
     wait_for_submission(connection, submission, None)
 
 
@@ -127,7 +127,7 @@ def _find_compose_files(
 def _make_keyring(request: DeployRequest) -> Keyring:
     def hide(value: str) -> None:
         for line in value.splitlines():
-            click.echo(HIDE + line)
+            click.echo(MASK_PREFIX + line)
 
     advice = f"store the key as a secret, and give --secret-variable {KEY_VARIABLE}=SECRET"
     return Keyring(lambda: request.age_keys, advice, hide)
@@ -169,14 +169,14 @@ def _deploy_project(
         check=checkout.check_project,
         variables=request.variables,
         secret_values=request.secret_values,
-        application=Application(is_certain=not files, flags="--type dockerfile" * _is_detected(request)),
+        application=ApplicationOptions(is_certain=not files, flags="--type dockerfile" * _is_detected(request)),
     )
     if files:
         used = {word for _, text in project.interpolated for word in re.findall(r"\$\{?(\w+)", text)}
         used.update(name for each in project.document["services"].values() for name in each.get("environment", ()))
         for text in describe_env_file(own, used.intersection(own).difference(variables), request.stack):
             click.echo(text)
-    if (number := _find_own_deploy(connection, request)) is not None:
+    if (number := _find_submitted_deploy(connection, request)) is not None:
         return _resume(request, number)
     choices = ConflictChoices(make_deploy_command(request.stack, request.config.files, request.config.profiles))
     return deploy_project(
@@ -207,8 +207,8 @@ def _deploy_manifests(
         checkout.require(str(file), file)
     with limit_files():
         documents = (document for file in files for document in read_documents(str(file)))
-        objects = [fill_in(document, variables, request.commit_variables) for document in documents]
-    if (number := _find_own_deploy(connection, request)) is not None:
+        objects = [substitute_variables(document, variables, request.commit_variables) for document in documents]
+    if (number := _find_submitted_deploy(connection, request)) is not None:
         return _resume(request, number)
 
     def send(fields: dict[str, Any]) -> dict[str, Any]:
@@ -233,22 +233,24 @@ def _deploy_chart(
     for file in files:
         with limit_files():
             loaded = load_values(str(file), keyring)
-            values = overlay_values(values, fill_in(loaded, variables, request.commit_variables))
-    body = {**make_source(str(folder), {}), "values": values, "timeout": _HOOK_START_S, "detach": True}
+            values = overlay_values(values, substitute_variables(loaded, variables, request.commit_variables))
+    body = {**make_source(str(folder), {}), "values": values, "timeout": _HOOK_START_TIMEOUT_S, "detach": True}
     release = find_release(connection, request.stack)
     if release is not None and release["status"].startswith("pending"):
         # The hooks of an earlier attempt are still running, and must not run twice.
         release = follow(connection, request.stack, exits=False)
-    if _find_own_deploy(connection, request) is None:
+    if _find_submitted_deploy(connection, request) is None:
         response = install_or_upgrade(connection, request.stack, body | describe_decrypted(keyring), print_event)
         for warning in response["warnings"]:
             warn(warning)
         if not response["status"].startswith("pending"):
-            return Submission(request.stack, {**response, "deploy": _find_own_deploy(connection, request)})
+            return Submission(request.stack, {**response, "deploy": _find_submitted_deploy(connection, request)})
         release = follow(connection, request.stack, exits=False)
     if release is None or release["message"]:
         raise DeployError("the release was deleted meanwhile" if release is None else release["message"])
-    return Submission(request.stack, {"objects": release["apps"], "deploy": _find_own_deploy(connection, request)})
+    return Submission(
+        request.stack, {"objects": release["apps"], "deploy": _find_submitted_deploy(connection, request)}
+    )
 
 
 def _resume(request: DeployRequest, number: int) -> Submission:
@@ -260,7 +262,7 @@ def _resume(request: DeployRequest, number: int) -> Submission:
     return Submission(request.stack, {"objects": [], "deploy": number})
 
 
-def _find_own_deploy(connection: OutputConnection, request: DeployRequest) -> int | None:
+def _find_submitted_deploy(connection: OutputConnection, request: DeployRequest) -> int | None:
     """Return the number of the deploy that this run has submitted, or None.
 
     It is always None below feature level 6.
@@ -269,7 +271,7 @@ def _find_own_deploy(connection: OutputConnection, request: DeployRequest) -> in
     return next((each["number"] for each in deploys if each["source"]["run_id"] == request.run_id), None)
 
 
-def fill_in(value: Any, variables: Mapping[str, str], defaults: Mapping[str, str] = {}) -> Any:
+def substitute_variables(value: Any, variables: Mapping[str, str], defaults: Mapping[str, str] = {}) -> Any:
     """Substitute ``${NAME}`` in all strings of a parsed document.
 
     Unknown names are kept, for container scripts.
@@ -285,8 +287,9 @@ def fill_in(value: Any, variables: Mapping[str, str], defaults: Mapping[str, str
             return _VARIABLE.sub(replace, value)
         case dict():
             return {
-                key: fill_in(item, variables, {} if key in _SCRIPT_KEYS else defaults) for key, item in value.items()
+                key: substitute_variables(item, variables, {} if key in _SCRIPT_KEYS else defaults)
+                for key, item in value.items()
             }
         case list():
-            return [fill_in(item, variables, defaults) for item in value]
+            return [substitute_variables(item, variables, defaults) for item in value]
     return value

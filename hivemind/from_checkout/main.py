@@ -27,9 +27,9 @@ from hivemind.from_checkout import confinement
 from hivemind.from_checkout.formats import deploy_files
 from hivemind.from_checkout.paths import HOME
 from hivemind.interruptible import run_interruptible
-from hivemind.terminal.remarks import Exit, warn_only_once
+from hivemind.terminal.remarks import ExitCode, warn_only_once
 from hivemind.terminal.terminal_text import escape_controls
-from runtime.pipelines.deploy_request import REASON, TRY_AGAIN, DeployRequest
+from runtime.pipelines.deploy_request import REASON_PREFIX, TRY_AGAIN, DeployRequest
 
 T = TypeVar("T")
 _MEMORY_BYTES = 4 * 1024**3
@@ -80,8 +80,8 @@ def deploy(connection: LoopbackConnection, request: DeployRequest) -> int:
         error = first_error(errors)
         # Strip the checkout's path, which differs in each run and means nothing to the user.
         reason = _describe(error).replace(f"{request.checkout}/", "").replace(request.checkout, ".")
-        click.echo(REASON + escape_controls(" ".join(reason.splitlines())))
-        code = TRY_AGAIN if _is_temporary(error) else Exit.GENERAL
+        click.echo(REASON_PREFIX + escape_controls(" ".join(reason.splitlines())))
+        code = TRY_AGAIN if _is_temporary(error) else ExitCode.GENERAL
     else:
         code = 0
     return code

@@ -20,7 +20,7 @@ from hivemind.deploying.errors import InvalidInput
 
 HOME = Path("/nonexistent")
 """The fake home directory that ``~`` expands to."""
-LEADS_OUT = "leads out of the repository"
+ESCAPES_CHECKOUT_MESSAGE = "leads out of the repository"
 
 
 class Checkout(Struct, frozen=True):
@@ -48,13 +48,13 @@ class Checkout(Struct, frozen=True):
     def require(self, place: str, path: Path | str) -> None:
         """Raise InvalidInput, naming the field `place`, if `path` is outside the checkout."""
         if not self.holds(path):
-            raise InvalidInput(f"{place}: {LEADS_OUT}")
+            raise InvalidInput(f"{place}: {ESCAPES_CHECKOUT_MESSAGE}")
         self._use(path)
 
     def read(self, path: Path) -> bytes:
         """Read a file in the checkout. Raises OSError, including PermissionError for a path outside it."""
         if not self.holds(path):
-            raise PermissionError(errno.EACCES, LEADS_OUT, str(path))
+            raise PermissionError(errno.EACCES, ESCAPES_CHECKOUT_MESSAGE, str(path))
         self._use(path)
         return path.read_bytes()
 
@@ -89,7 +89,9 @@ class Checkout(Struct, frozen=True):
                 self._check_context(f"{place}.additional_contexts.{name}", value)
         for _, _, path in (entry.partition("=") for entry in build.get("ssh") or ()):
             if path and not self.holds(path):
-                raise InvalidInput(f"{place}.ssh: {LEADS_OUT}; pass the key in `build.secrets`, from a secret variable")
+                raise InvalidInput(
+                    f"{place}.ssh: {ESCAPES_CHECKOUT_MESSAGE}; pass the key in `build.secrets`, from a secret variable"
+                )
         self.require(f"{place}.dockerfile", Path(context, build.get("dockerfile") or "Dockerfile"))
 
     def _check_context(self, place: str, context: str) -> None:

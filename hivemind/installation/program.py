@@ -28,7 +28,7 @@ from typing import IO
 
 from hivemind.own_packages import NAMES
 
-_OWN = "hivemind"
+_DISTRIBUTION_NAME = "hivemind"
 _REQUIREMENT = re.compile(r"([\w.-]+)\s*(?:\[([^\]]*)\])?[^;]*(?:;(.*))?")
 _EXTRA = re.compile(r"extra\s*==\s*['\"]([\w.-]+)['\"]")
 _METADATA = ("METADATA", "WHEEL", "entry_points.txt")
@@ -40,7 +40,7 @@ It needs only S3 and the credential services.
 """
 
 
-def libraries(name: str = _OWN) -> dict[str, Distribution]:
+def libraries(name: str = _DISTRIBUTION_NAME) -> dict[str, Distribution]:
     """Return the distributions that `name` requires, directly or transitively, by lower-case name."""
     found: dict[str, Distribution] = {}
     asked: list[tuple[str, frozenset[str]]] = [(name, frozenset())]
@@ -58,7 +58,7 @@ def libraries(name: str = _OWN) -> dict[str, Distribution]:
             needing = set(_EXTRA.findall(match[3] or ""))
             if needing and not needing & extras:
                 continue
-            new = (_normal(match[1]), frozenset(filter(None, re.split(r"[,\s]+", match[2] or ""))))
+            new = (_normalize_name(match[1]), frozenset(filter(None, re.split(r"[,\s]+", match[2] or ""))))
             if new not in seen:
                 seen.add(new)
                 asked.append(new)
@@ -66,7 +66,7 @@ def libraries(name: str = _OWN) -> dict[str, Distribution]:
     return found
 
 
-def _normal(name: str) -> str:
+def _normalize_name(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 
 
@@ -74,14 +74,14 @@ def pack(out: IO[bytes]) -> None:
     """Write the archive to `out`. This takes a few seconds of CPU time."""
     needed = libraries()
     about = {
-        "version": distribution(_OWN).version,
+        "version": distribution(_DISTRIBUTION_NAME).version,
         "abi": sysconfig.get_config_var("SOABI"),
         "requirements": sorted(f"{name}=={each.version}" for name, each in needed.items()),
     }
     files: dict[str, Path] = {}
     made: dict[str, bytes] = {}
     parts = [("libraries", each, _files(each)) for each in needed.values()]
-    for folder, each, found in [("program", distribution(_OWN), _own_files()), *parts]:
+    for folder, each, found in [("program", distribution(_DISTRIBUTION_NAME), _own_files()), *parts]:
         listed = dict(found)
         files |= {f"{folder}/{name}": path for name, path in listed.items()}
         made |= {f"{folder}/{name}": data for name, data in index(each, listed).items()}
@@ -124,7 +124,7 @@ def compute_digest() -> str:
 
     Libraries and metadata are excluded, because they vary with the machine's Python and the installation method.
     """
-    digest = hashlib.sha256(distribution(_OWN).version.encode())
+    digest = hashlib.sha256(distribution(_DISTRIBUTION_NAME).version.encode())
     for name, path in sorted(_package_files()):
         digest.update(b"\0" + name.encode() + b"\0" + hashlib.sha256(path.read_bytes()).digest())
     return digest.hexdigest()
@@ -133,7 +133,7 @@ def compute_digest() -> str:
 def _package_files() -> Iterator[tuple[str, Path]]:
     """Yield Hivemind's own files by walking its packages, since an editable install lists only a link."""
     folder = Path(__file__).parents[2]
-    for package in {_OWN, *NAMES}:
+    for package in {_DISTRIBUTION_NAME, *NAMES}:
         for path in (folder / package).rglob("*"):
             if path.is_file() and "__pycache__" not in path.parts:
                 yield path.relative_to(folder).as_posix(), path
@@ -141,7 +141,7 @@ def _package_files() -> Iterator[tuple[str, Path]]:
 
 def _own_files() -> Iterator[tuple[str, Path]]:
     yield from _package_files()
-    for file in distribution(_OWN).files or ():
+    for file in distribution(_DISTRIBUTION_NAME).files or ():
         if file.parent.suffix == ".dist-info" and file.name in _METADATA:
             yield file.as_posix(), Path(str(file.locate()))
 

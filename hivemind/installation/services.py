@@ -90,7 +90,7 @@ class SwapRequest(Struct, frozen=True, kw_only=True):
     digest: str
 
 
-LONGEST_SWAP_S = 420.0
+MAX_SWAP_DURATION_S = 420.0
 """The maximum time from the `BEGIN_SWAP` response until the swap ends, if the machine stays up."""
 
 INSTALLATION = Service("installation.describe", NOTHING, Installation, 30.0)

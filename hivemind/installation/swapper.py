@@ -25,9 +25,9 @@ from runtime.peers.nodes import Nodes
 
 log = structlog.get_logger()
 
-_LEAST_FREE_MIB = 400
+_MIN_FREE_MIB = 400
 """The free disk space that an upgrade needs. install.sh uses the same value."""
-_PREPARE_S = 540.0
+_PREPARE_TIMEOUT_S = 540.0
 """The timeout for download and unpacking.
 
 It is below `BEGIN_SWAP`'s, so no swap starts after its caller gave up.
@@ -81,13 +81,13 @@ class Swapper:
                 raise GatewayError("it already runs this version")
             assert self._home is not None
             try:
-                with trio.fail_after(_PREPARE_S):
+                with trio.fail_after(_PREPARE_TIMEOUT_S):
                     new = await self._prepare(self._home, request)
                 arguments = [str(new.parent), new.name, self._home.name, request.digest, str(method.COMMAND)]
                 await _run_script("watcher.py", "begin", *arguments, _find_config())
             except trio.TooSlowError as error:
                 raise GatewayError(
-                    f"the new version was not downloaded and unpacked within {_PREPARE_S:g} s"
+                    f"the new version was not downloaded and unpacked within {_PREPARE_TIMEOUT_S:g} s"
                 ) from error
             except OSError as error:
                 raise GatewayError(f"the new version cannot be installed: {error}") from error
@@ -108,8 +108,8 @@ class Swapper:
             return f"its daemon does not run as {watcher.SERVICE}: see `hivemind admin install-service`"
         if method.COMMAND.resolve().parent.parent != self._home.resolve():
             return f"{method.COMMAND} differs from the version that its daemon runs: restart the daemon"
-        if (free_mib := shutil.disk_usage(self._home).free >> 20) < _LEAST_FREE_MIB:
-            return f"expected {_LEAST_FREE_MIB} MiB of free space in {self._home.parent}, got {free_mib} MiB"
+        if (free_mib := shutil.disk_usage(self._home).free >> 20) < _MIN_FREE_MIB:
+            return f"expected {_MIN_FREE_MIB} MiB of free space in {self._home.parent}, got {free_mib} MiB"
         return ""
 
     async def _read_swap(self) -> Swap | None:
@@ -138,7 +138,7 @@ class Swapper:
             path = f"/proc/{os.getpid()}/fd/{archive.fileno()}"
             new = Path(await _run_script("unpack.py", str(home.parent), path))
         try:
-            await _check(new, request)
+            await _verify_digest(new, request)
         except GatewayError:
             # Delete the folder, or the next attempt would reuse it.
             if new != home:
@@ -154,7 +154,7 @@ class Swapper:
         return new
 
 
-async def _check(new: Path, request: SwapRequest) -> None:
+async def _verify_digest(new: Path, request: SwapRequest) -> None:
     """Raise GatewayError unless the files in `new` have the requested digest."""
     try:
         # Let the new version compute its own digest, since it may consist of different packages.

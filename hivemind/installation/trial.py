@@ -17,7 +17,7 @@ from hivemind.installation import watcher
 
 log = structlog.get_logger()
 
-_BEAT_S = 1.0
+_HEARTBEAT_INTERVAL_S = 1.0
 
 
 def is_on_trial(home: Path | None) -> bool:
@@ -40,4 +40,4 @@ async def send_heartbeats(home: Path, is_member: Callable[[], bool]) -> None:
             return
         if is_member():
             await trio.Path(home.parent / watcher.HEARTBEAT).write_text(f"{os.getpid()} {count}")
-        await trio.sleep(_BEAT_S)
+        await trio.sleep(_HEARTBEAT_INTERVAL_S)

@@ -23,7 +23,7 @@ from hivemind.lifecycle.joining import Admission
 from hivemind.peer.ca import ClusterCA
 from hivemind.peer.identity import Identity
 from hivemind.peer.token import secret_matches
-from hivemind.peer.vouch import Vouch, vouching
+from hivemind.peer.vouch import Vouch, respond_to_challenge
 from runtime.peers.errors import CertificateInvalid, PeerRefusal
 
 log = structlog.get_logger()
@@ -75,7 +75,7 @@ class Admissions:
         Raises:
             PeerRefusal: ``denied`` (wrong secret), ``invalid``, ``conflict``, or ``unavailable`` (try again).
         """
-        asked = _checked(request)
+        asked = _parse_request(request)
         cluster = self._fsm.state.cluster
         if cluster is None:
             raise PeerRefusal("unavailable", "this node does not know its cluster yet")
@@ -90,7 +90,7 @@ class Admissions:
             raise PeerRefusal("invalid", str(error)) from error
         if token is not None:
             await self._propose(UseJoinToken(token.id, asked.node_id), asked.node_id)
-        await self._agree(asked)
+        await self._add_node(asked)
         if (now := self._fsm.state.cluster) is not None and now.ca_step != cluster.ca_step:
             raise PeerRefusal("unavailable", "the cluster's CA is being replaced")
         log.info("node_admitted", node=asked.node_id, address=address)
@@ -125,7 +125,7 @@ class Admissions:
         if cluster is None:
             raise PeerRefusal("unavailable", "this node does not know its cluster yet")
         token = join_token(cluster, self._identity().member_keys)
-        return vouching(request, Vouch(member=True), token)
+        return respond_to_challenge(request, Vouch(member=True), token)
 
     def _token(self, asked: _Request, address: str) -> JoinToken:
         """Return the join token that matches the request's secret. Raises `PeerRefusal` if no usable token does."""
@@ -149,7 +149,7 @@ class Admissions:
             log.warning("join_denied", node=node_id, reason=committed.outcome.message)
             raise PeerRefusal("conflict", committed.outcome.message)
 
-    async def _agree(self, asked: _Request) -> None:
+    async def _add_node(self, asked: _Request) -> None:
         await self._propose(AddNode(node_id=asked.node_id, facts=asked.body.facts), asked.node_id)
         # A node that has lost its log must not vote under its old id: its vote could elect a leader that lacks
         # acknowledged entries.
@@ -159,7 +159,7 @@ class Admissions:
         raise PeerRefusal("unavailable", f"node {asked.node_id!r} is still a voter with its former data directory")
 
 
-def _checked(request: Any) -> _Request:
+def _parse_request(request: Any) -> _Request:
     try:
         return msgspec.convert(request, _Request)
     except msgspec.ValidationError as error:

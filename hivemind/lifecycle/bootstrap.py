@@ -21,34 +21,34 @@ from hivemind.config import DaemonConfig
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.founder import (
     Address,
-    Answer,
-    Differs,
-    Found,
+    Bootstrap,
+    HasNoCluster,
     IsMember,
-    IsUnfounded,
     Join,
-    NoAnswer,
+    NoResponse,
     Refuse,
+    SeedResponse,
+    SettingsMismatch,
     Wait,
     decide,
 )
-from hivemind.lifecycle.listening import listening
+from hivemind.lifecycle.listening import explain_bind_errors
 from hivemind.observability import service_manager
 from hivemind.peer.ca import ClusterCA, make_csr, make_key
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
-from hivemind.peer.join import request_vouch
+from hivemind.peer.join import request_secret_proof
 from hivemind.peer.token import JoinToken
-from hivemind.peer.vouch import UNFOUNDED, Vouch, join_secret_of, vouching
+from hivemind.peer.vouch import NO_CLUSTER_ID, Vouch, derive_join_secret, respond_to_challenge
 from runtime.peers.errors import PeerError, PeerRefusal, PeerUnreachable
 
 log = structlog.get_logger()
 
-ASK_AGAIN_S = 0.5
+POLL_INTERVAL_S = 0.5
 
 
 @asynccontextmanager
-async def agreed(config: DaemonConfig, node_id: str, join_secret: str) -> AsyncIterator[Found | Join]:
+async def negotiate_bootstrap(config: DaemonConfig, node_id: str, join_secret: str) -> AsyncIterator[Bootstrap | Join]:
     """Wait until it is decided whether this machine creates the cluster or joins it, and yield the decision.
 
     Inside the block, this machine keeps responding to the others as a machine without a cluster, because the
@@ -58,9 +58,9 @@ async def agreed(config: DaemonConfig, node_id: str, join_secret: str) -> AsyncI
         StartupError: the other machines have different settings, or the peer port is in use. May be wrapped in an
             exception group.
     """
-    us = _Unfounded(config, node_id, join_secret)
+    us = _BootstrapPeer(config, node_id, join_secret)
     async with trio.open_nursery() as nursery:
-        with listening("peer channel, --peer-port", config.bind, config.peer_port):
+        with explain_bind_errors("peer channel, --peer-port", config.bind, config.peer_port):
             await nursery.start(us.channel.run)
         yield await us.agree()
         nursery.cancel_scope.cancel()
@@ -72,7 +72,7 @@ async def member_token(config: DaemonConfig, node_id: str, join_secret: str) -> 
     Raises:
         StartupError: the other machines have a different cluster secret.
     """
-    us = _Unfounded(config, node_id, join_secret)
+    us = _BootstrapPeer(config, node_id, join_secret)
     while True:
         answers = await us.ask_all(config.join)
         match decide(config.join, None, answers):
@@ -80,10 +80,10 @@ async def member_token(config: DaemonConfig, node_id: str, join_secret: str) -> 
                 return token
             case Refuse(reason):
                 raise StartupError(reason)
-        await trio.sleep(ASK_AGAIN_S)
+        await trio.sleep(POLL_INTERVAL_S)
 
 
-class _Unfounded:
+class _BootstrapPeer:
     """This machine's side of the bootstrap protocol, while it has no cluster."""
 
     def __init__(self, config: DaemonConfig, node_id: str, join_secret: str) -> None:
@@ -92,15 +92,15 @@ class _Unfounded:
         self._join_secret = join_secret
         self._marked_secret = ""
         self._vouch = Vouch(member=False, instance=secrets.token_hex(16), seeds=_seeds_text(config.join))
-        identity, self._token = _throwaway(node_id, join_secret)
+        identity, self._token = _make_throwaway_identity(node_id, join_secret)
         self._own: Address | None = next((seed for seed in config.join if self._is_own(seed)), None)
         self.channel = PeerChannel(
             identity, bind=(config.bind, config.peer_port), resolve=lambda _: None, rng=random.Random()
         )
         self.channel.serve_join(self._refuse_join)
-        self.channel.serve_vouch(self._answer)
+        self.channel.serve_vouch(self._respond)
 
-    async def agree(self) -> Found | Join:
+    async def agree(self) -> Bootstrap | Join:
         logged = ""
         while True:
             answers = await self.ask_all(self._config.join)
@@ -114,11 +114,11 @@ class _Unfounded:
                     raise StartupError(reason)
                 case decision:
                     return decision
-            await trio.sleep(ASK_AGAIN_S)
+            await trio.sleep(POLL_INTERVAL_S)
 
-    async def ask_all(self, seeds: Iterable[Address]) -> dict[Address, Answer]:
+    async def ask_all(self, seeds: Iterable[Address]) -> dict[Address, SeedResponse]:
         """Query all seed addresses except this machine's own, and return their responses."""
-        answers: dict[Address, Answer] = {}
+        answers: dict[Address, SeedResponse] = {}
 
         async def ask(seed: Address) -> None:
             answer = await self._ask(seed)
@@ -130,20 +130,22 @@ class _Unfounded:
                 nursery.start_soon(ask, seed)
         return answers
 
-    async def _ask(self, seed: Address) -> Answer | None:
+    async def _ask(self, seed: Address) -> SeedResponse | None:
         """Query one seed address. Return None if the address turns out to be this machine's own."""
         try:
-            vouch, token = await request_vouch(seed, self._join_secret, node_id=self._node_id)
+            vouch, token = await request_secret_proof(seed, self._join_secret, node_id=self._node_id)
             if token is None and vouch.member:
-                vouch, token = await request_vouch(seed, await self._derive_marked_secret(), node_id=self._node_id)
+                vouch, token = await request_secret_proof(
+                    seed, await self._derive_marked_secret(), node_id=self._node_id
+                )
         except PeerUnreachable as error:
-            return NoAnswer(error.reason.removeprefix(f"cannot connect to {seed[0]}:{seed[1]}: "))
+            return NoResponse(error.reason.removeprefix(f"cannot connect to {seed[0]}:{seed[1]}: "))
         except PeerRefusal as error:
-            return NoAnswer(error.message)
+            return NoResponse(error.message)
         except PeerError as error:
-            return NoAnswer(str(error))
+            return NoResponse(str(error))
         if token is None:
-            return Differs(
+            return SettingsMismatch(
                 "cluster_secret, or its cluster was bootstrapped without one" if vouch.member else "cluster_secret"
             )
         if vouch.member:
@@ -151,7 +153,7 @@ class _Unfounded:
         if vouch.instance == self._vouch.instance:
             self._own = min(self._own or seed, seed)
             return None
-        return IsUnfounded() if vouch.seeds == self._vouch.seeds else Differs("join")
+        return HasNoCluster() if vouch.seeds == self._vouch.seeds else SettingsMismatch("join")
 
     async def _derive_marked_secret(self) -> str:
         """Return the join secret derived from the cluster secret with a leading byte-order mark.
@@ -159,27 +161,29 @@ class _Unfounded:
         Clusters created by 0.6.0 or earlier kept the byte-order mark of their `cluster_secret_file`.
         """
         if not self._marked_secret:
-            self._marked_secret = await trio.to_thread.run_sync(join_secret_of, f"\ufeff{self._config.cluster_secret}")
+            self._marked_secret = await trio.to_thread.run_sync(
+                derive_join_secret, f"\ufeff{self._config.cluster_secret}"
+            )
         return self._marked_secret
 
     def _is_own(self, seed: Address) -> bool:
         return seed[1] == self._config.peer_port and seed[0] in (self._config.advertise, self._config.bind)
 
-    async def _answer(self, address: str, request: Any) -> dict[str, Any]:
-        return vouching(request, self._vouch, self._token)
+    async def _respond(self, address: str, request: Any) -> dict[str, Any]:
+        return respond_to_challenge(request, self._vouch, self._token)
 
     async def _refuse_join(self, address: str, request: Any) -> None:
         raise PeerRefusal("unavailable", "this node belongs to no cluster yet")
 
 
-def _throwaway(node_id: str, join_secret: str) -> tuple[Identity, JoinToken]:
+def _make_throwaway_identity(node_id: str, join_secret: str) -> tuple[Identity, JoinToken]:
     """Create a temporary identity that no cluster accepts, and a join token for its CA."""
     now_s = time.time()
-    ca = ClusterCA.make(UNFOUNDED, now_s=now_s)
+    ca = ClusterCA.make(NO_CLUSTER_ID, now_s=now_s)
     key_pem = make_key()
     identity = Identity(
         node_id=node_id,
-        cluster_id=UNFOUNDED,
+        cluster_id=NO_CLUSTER_ID,
         key_pem=key_pem,
         certificate_pem=ca.sign(make_csr(key_pem, node_id), node_id, now_s=now_s, any_clock=True),
         ca_pems=(ca.certificate_pem,),

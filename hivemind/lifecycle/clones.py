@@ -20,7 +20,7 @@ from hivemind.cluster.duplicates import PROBE_TIMEOUT_S, describe_duplicate
 from hivemind.lifecycle.errors import StartupError
 from hivemind.peer.client import greet
 from hivemind.peer.identity import Identity
-from hivemind.peer.join import meet
+from hivemind.peer.join import identify_peer
 from hivemind.peer.messages import Claim
 from hivemind.peer.trust import Trust
 from membership import Address
@@ -36,7 +36,7 @@ _UNMOVED_TIMEOUT_S = 1.0
 
 It is short, because a restarted daemon must renew its leases. The members also check its later connections.
 """
-_OTHERS_S = 0.1
+_REMAINING_PEERS_TIMEOUT_S = 0.1
 """How long a daemon whose address is unchanged waits for the remaining members after the first accepts it."""
 _RETRY_S = 1.0
 
@@ -55,9 +55,9 @@ async def refuse_clone(identity: Identity, claim: Claim, data_dir: Path, nodes: 
     recorded = await trio.to_thread.run_sync(_read_refusal, data_dir)
     while True:
         # A known clone still contacts the members, so that the alert is raised again for as long as it exists.
-        refusal = await _ask(identity, claim, nodes)
+        refusal = await _check_with_peers(identity, claim, nodes)
         if isinstance(refusal, NodeDuplicated):
-            await stay_out(data_dir, refusal.reason)
+            await exit_as_duplicate(data_dir, refusal.reason)
         if recorded is not None:
             raise StartupError(_explain(data_dir, f"at an earlier start, this daemon was refused: {recorded}"))
         if refusal is None:
@@ -66,7 +66,7 @@ async def refuse_clone(identity: Identity, claim: Claim, data_dir: Path, nodes: 
         await trio.sleep(_RETRY_S)
 
 
-async def _ask(identity: Identity, claim: Claim, nodes: Mapping[str, Address]) -> NameInUse | None:
+async def _check_with_peers(identity: Identity, claim: Claim, nodes: Mapping[str, Address]) -> NameInUse | None:
     """Handshake with the nodes, and return the most definitive rejection, or None if there is none."""
     refusals: list[NameInUse] = []
     trust, former = Trust(identity), nodes.get(identity.node_id)
@@ -85,7 +85,7 @@ async def _ask(identity: Identity, claim: Claim, nodes: Mapping[str, Address]) -
             return
         else:
             if not has_moved:
-                scope.deadline = min(scope.deadline, trio.current_time() + _OTHERS_S)
+                scope.deadline = min(scope.deadline, trio.current_time() + _REMAINING_PEERS_TIMEOUT_S)
         if is_original:
             refusals.append(NodeDuplicated(node_id, describe_duplicate(node_id, address, claim.address)))
 
@@ -103,13 +103,13 @@ async def _has_same_key(identity: Identity, address: Address) -> bool:
     This recognizes the original machine when this one is an old snapshot whose certificate has expired.
     """
     try:
-        met = await meet(address, node_id=identity.node_id)
+        met = await identify_peer(address, node_id=identity.node_id)
     except PeerError:
         return False
     return met.certificate.public_key() == identity.certificate.public_key()
 
 
-async def stay_out(data_dir: Path, fact: str) -> NoReturn:
+async def exit_as_duplicate(data_dir: Path, fact: str) -> NoReturn:
     """Record that this daemon was rejected as a duplicate, and raise `StartupError`."""
     await trio.to_thread.run_sync(_write_refusal, data_dir, fact)
     raise StartupError(_explain(data_dir, fact))

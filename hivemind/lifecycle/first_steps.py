@@ -43,16 +43,16 @@ class StartFromBackup(Struct, frozen=True, tag="Restored", omit_defaults=True):
     labels: dict[str, str] = {}
 
 
-FirstSteps = StartAsFounder | StartAsLearner | StartFromBackup
-_decoder: msgspec.msgpack.Decoder[FirstSteps] = msgspec.msgpack.Decoder(FirstSteps)
+PostJoinSteps = StartAsFounder | StartAsLearner | StartFromBackup
+_decoder: msgspec.msgpack.Decoder[PostJoinSteps] = msgspec.msgpack.Decoder(PostJoinSteps)
 
 
-def save(data_dir: Path, steps: FirstSteps) -> None:
+def save(data_dir: Path, steps: PostJoinSteps) -> None:
     """Write the steps to disk, and flush them before returning."""
     durable.write(data_dir / FILE, msgspec.msgpack.encode(steps))
 
 
-def load(data_dir: Path) -> FirstSteps | None:
+def load(data_dir: Path) -> PostJoinSteps | None:
     """Return the remaining steps, or None if there are none. Raises `msgspec.DecodeError` for a damaged file."""
     try:
         data = (data_dir / FILE).read_bytes()

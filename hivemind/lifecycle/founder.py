@@ -25,24 +25,24 @@ class IsMember(Struct, frozen=True):
     token: JoinToken
 
 
-class IsUnfounded(Struct, frozen=True):
+class HasNoCluster(Struct, frozen=True):
     """Response: the machine belongs to no cluster, and has the same settings as this one."""
 
 
-class Differs(Struct, frozen=True):
+class SettingsMismatch(Struct, frozen=True):
     """Response: the machine has a different value for `setting`."""
 
     setting: str
 
 
-class NoAnswer(Struct, frozen=True):
+class NoResponse(Struct, frozen=True):
     reason: str
 
 
-Answer = IsMember | IsUnfounded | Differs | NoAnswer
+SeedResponse = IsMember | HasNoCluster | SettingsMismatch | NoResponse
 
 
-class Found(Struct, frozen=True):
+class Bootstrap(Struct, frozen=True):
     """Decision: bootstrap a new cluster."""
 
 
@@ -65,10 +65,10 @@ class Refuse(Struct, frozen=True):
     reason: str
 
 
-Decision = Found | Join | Wait | Refuse
+Decision = Bootstrap | Join | Wait | Refuse
 
 
-def decide(seeds: Collection[Address], own: Address | None, answers: Mapping[Address, Answer]) -> Decision:
+def decide(seeds: Collection[Address], own: Address | None, answers: Mapping[Address, SeedResponse]) -> Decision:
     """Decide whether a machine without a cluster should bootstrap, join, wait or give up.
 
     Args:
@@ -82,7 +82,7 @@ def decide(seeds: Collection[Address], own: Address | None, answers: Mapping[Add
             return Join(token, tuple(seed for seed, other in answers.items() if other == IsMember(token)))
     machines = sorted(set(seeds))
     majority = len(machines) // 2 + 1
-    different = [seed for seed, answer in answers.items() if isinstance(answer, Differs)]
+    different = [seed for seed, answer in answers.items() if isinstance(answer, SettingsMismatch)]
     problems = "; ".join(f"{_text(seed)} {_problem(answers[seed])}" for seed in machines if _has_problem(answers, seed))
     if len(machines) - len(different) < majority:
         return Refuse(f"{problems}. Expected the same join and cluster_secret on all machines")
@@ -90,23 +90,23 @@ def decide(seeds: Collection[Address], own: Address | None, answers: Mapping[Add
         return Wait(f"no cluster yet, and this machine is not listed in join: {problems or 'all others wait, too'}")
     if own != machines[0]:
         return Wait(f"{_text(machines[0])} bootstraps the cluster" + (f"; {problems}" if problems else ""))
-    unfounded = 1 + sum(isinstance(answer, IsUnfounded) for answer in answers.values())
+    unfounded = 1 + sum(isinstance(answer, HasNoCluster) for answer in answers.values())
     if unfounded >= majority:
-        return Found()
+        return Bootstrap()
     return Wait(
         f"{unfounded} of {len(machines)} machines are reachable, and bootstrapping needs {majority}: {problems}"
     )
 
 
-def _has_problem(answers: Mapping[Address, Answer], seed: Address) -> bool:
-    return isinstance(answers.get(seed), Differs | NoAnswer)
+def _has_problem(answers: Mapping[Address, SeedResponse], seed: Address) -> bool:
+    return isinstance(answers.get(seed), SettingsMismatch | NoResponse)
 
 
-def _problem(answer: Answer) -> str:
+def _problem(answer: SeedResponse) -> str:
     match answer:
-        case Differs(setting):
+        case SettingsMismatch(setting):
             return f"has another {setting}"
-        case NoAnswer(reason):
+        case NoResponse(reason):
             return f"does not respond ({reason})"
         case _:
             return "is ready"

@@ -36,7 +36,7 @@ class Founding(Struct, frozen=True):
     admin_password: str
 
 
-async def found_cluster(
+async def init_cluster(
     node_id: str,
     *,
     admin_password: str | None,

@@ -15,10 +15,10 @@ import trio
 from consensus.commands import RemoveNode, SetMaintenance
 from consensus.log.features import FIELDS_SINCE
 from consensus.model.operation import Step
-from consensus.queries.addresses import list_departing
-from consensus.queries.leaving import explain_last
+from consensus.queries.addresses import list_transferable_addresses
+from consensus.queries.leaving import explain_last_node
 from consensus.queries.operations import RULES, describe_wait, list_node_conflicts
-from consensus.queries.stop_order import compute_longest_stop_s
+from consensus.queries.stop_order import compute_max_stop_s
 from consensus.queries.volume_moves import Hold, list_holds, list_mirrored, list_written
 from consensus.raft import RaftError, RaftNode
 from consensus.replica.attempts import try_command
@@ -26,13 +26,13 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.observability import service_manager
-from hivemind.orchestrator.volumes.groups import Layout
+from hivemind.orchestrator.volumes.groups import MountLayout
 from hivemind.orchestrator.volumes.handovers import list_free_hosts
 from membership import Membership
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 from runtime.peers.errors import PeerRefusal
-from runtime.supervision.problems import end_problem, note_problem
+from runtime.supervision.problems import end_problem, record_problem
 
 log = structlog.get_logger()
 
@@ -43,10 +43,10 @@ VOTE_WARNING_S = 30.0
 TRANSFER_TIMEOUT_S = 2.0
 GOODBYE_TIMEOUT_S = 3.0
 _RETRY_S = 1.0
-_LOOK_PAUSE_S = 0.2
+_POLL_S = 0.2
 
 
-class Leaving:
+class LeaveHandler:
     """Takes this node out of the cluster on request.
 
     `serve` accepts the request and is registered as `SERVICE`; `run` executes it. `hand_over` copies data that only
@@ -83,7 +83,7 @@ class Leaving:
         """
         await trio.lowlevel.checkpoint()
         state = self._fsm.state
-        if reason := explain_last(state, self._node_id):
+        if reason := explain_last_node(state, self._node_id):
             raise PeerRefusal("conflict", reason)
         for hold in list_written(state, self._node_id) if self._has_others() else ():
             if hold.pinned:
@@ -99,7 +99,7 @@ class Leaving:
             service_manager.started(f"node {self._node_id} runs")
             self._asked = trio.Event()
             await self._asked.wait()
-        await self._until_voteless()
+        await self._wait_until_non_voter()
         await self._membership.leave(timeout_s=GOODBYE_TIMEOUT_S)
         log.info("left", node=self._node_id)
 
@@ -110,11 +110,11 @@ class Leaving:
         """
         state, node_id = self._fsm.state, self._node_id
         can_ask = state.feature_level >= FIELDS_SINCE[RemoveNode, "unless_last"]
-        if not (reason := explain_last(state, node_id) if node_id in state.nodes else ""):
-            reason = await self._until_agreed(RemoveNode(node_id=node_id, force=True, unless_last=can_ask))
+        if not (reason := explain_last_node(state, node_id) if node_id in state.nodes else ""):
+            reason = await self._propose_until_committed(RemoveNode(node_id=node_id, force=True, unless_last=can_ask))
         if node_id not in self._fsm.state.nodes:
             return ""
-        await self._until_agreed(SetMaintenance(node_id=node_id, enable=False))
+        await self._propose_until_committed(SetMaintenance(node_id=node_id, enable=False))
         return reason
 
     async def _drain(self) -> bool:
@@ -124,17 +124,17 @@ class Leaving:
         """
         log.info("leaving", node=self._node_id)
         service_manager.leaving()
-        await self._until_agreed(SetMaintenance(node_id=self._node_id, enable=True, drain=True))
+        await self._propose_until_committed(SetMaintenance(node_id=self._node_id, enable=True, drain=True))
         if not await self._until_volumes_moved():
             return False
         state = self._fsm.state
-        stops_s = (compute_longest_stop_s(state.resolve_spec(task)) for task in state.list_node_tasks(self._node_id))
+        stops_s = (compute_max_stop_s(state.resolve_spec(task)) for task in state.list_node_tasks(self._node_id))
         with trio.move_on_after(DRAIN_TIMEOUT_S + max(stops_s, default=0.0)) as scope:
             await self._until_empty()
         if scope.cancelled_caught:
             log.warning("leaving_undrained", tasks=[task.id for task in self._fsm.state.list_node_tasks(self._node_id)])
         await self._hand_over()
-        await self._until_another_leads()
+        await self._transfer_leadership()
         # Check again: a writer whose mirror is on this node may have been lost in the meantime.
         return await self._until_volumes_moved()
 
@@ -148,20 +148,20 @@ class Leaving:
                 if (reasons := [hold.message for hold in holds]) != logged:
                     log.info("leaving_waits_for_volumes", reasons=reasons)
                     logged = reasons
-                    self._note_wait()
+                    self._report_blocker()
                 await self._fsm.watch.wait_past(self._fsm.watch.index)
         finally:
             end_problem("leaving_waits")
         return True
 
-    def _note_wait(self) -> None:
+    def _report_blocker(self) -> None:
         """Report a problem while an operation blocks leaving but not draining.
 
         The leader alerts on drains that are blocked for long, but only this node knows that it is leaving.
         """
         claims = list_node_conflicts(self._fsm.state, Step.LEAVE, self._node_id)
         if claim := next((each for each in claims if each.activity not in RULES[Step.DRAIN].waits), None):
-            note_problem("leaving_waits", describe_wait(claim), again_s=math.inf)
+            record_problem("leaving_waits", describe_wait(claim), again_s=math.inf)
         else:
             end_problem("leaving_waits")
 
@@ -178,7 +178,7 @@ class Leaving:
         claims = list_node_conflicts(state, Step.LEAVE, self._node_id)
         return [*list_holds(state, self._node_id), *replaced, *(Hold("", describe_wait(each)) for each in claims)]
 
-    async def _until_agreed(self, command: SetMaintenance | RemoveNode) -> str:
+    async def _propose_until_committed(self, command: SetMaintenance | RemoveNode) -> str:
         """Propose the command until the cluster responds. Return the reason for a rejection, or ""."""
         # Stop once removed: the leader rejects a removed node's proposals, including the retry of a slow one.
         while self._node_id not in self._fsm.state.removed_nodes:
@@ -191,13 +191,13 @@ class Leaving:
         while True:
             index = self._fsm.watch.index
             state = self._fsm.state
-            if not state.list_unfinished_tasks(self._node_id) and not list_departing(state, self._node_id):
+            if not state.list_unfinished_tasks(self._node_id) and not list_transferable_addresses(state, self._node_id):
                 return
-            if explain_last(state, self._node_id):
+            if explain_last_node(state, self._node_id):
                 return  # No node could take the replicas.
             await self._fsm.watch.wait_past(index)
 
-    async def _until_another_leads(self) -> None:
+    async def _transfer_leadership(self) -> None:
         """Transfer Raft leadership, because the leader that removes this node must also choose the voters afterwards.
 
         If this node is the only voter, the orchestrator first promotes another node (orchestrator/voters.py).
@@ -215,7 +215,7 @@ class Leaving:
     def _has_others(self) -> bool:
         return any(node_id != self._node_id for node_id in self._fsm.state.nodes)
 
-    async def _until_voteless(self) -> None:
+    async def _wait_until_non_voter(self) -> None:
         """Wait until the leader has removed this node from the Raft voters. The last node keeps its vote.
 
         There is no timeout: if a node left while its vote still counted, the others might lose their quorum.
@@ -231,7 +231,7 @@ class Leaving:
 def _has_free_host(state: State, volume: str) -> bool:
     """Return whether a node is available for another mirror of the volume, even if none has been chosen yet."""
     group = state.volume_groups[state.group_by_volume[volume]]
-    return any(list_free_hosts(state, group, Layout(state).make_hosts(group.volumes)))
+    return any(list_free_hosts(state, group, MountLayout(state).make_hosts(group.volumes)))
 
 
 async def until_no_containers(engine: Engine, own_labels: Mapping[str, str]) -> None:
@@ -242,4 +242,4 @@ async def until_no_containers(engine: Engine, own_labels: Mapping[str, str]) -> 
                 return
         except EngineError as error:
             log.warning("containers_not_listed", reason=str(error))
-        await trio.sleep(_LOOK_PAUSE_S)
+        await trio.sleep(_POLL_S)

@@ -16,25 +16,25 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.network import DEFAULT_RANGE, DEFAULT_SERVICE_RANGE, Encryption, Network
 from consensus.model.node import NodeFacts
 from hivemind.cluster import known_peers
-from hivemind.config import DaemonConfig, generated_name
+from hivemind.config import DaemonConfig, generate_node_id
 from hivemind.lifecycle import bootstrap, clones, first_steps, seeds
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.first_steps import StartAsFounder, StartAsLearner
-from hivemind.lifecycle.founder import Found, Join
-from hivemind.lifecycle.founding import ADMIN, found_cluster
+from hivemind.lifecycle.founder import Bootstrap, Join
+from hivemind.lifecycle.founding import ADMIN, init_cluster
 from hivemind.lifecycle.joining import JoinRefused, join_cluster
 from hivemind.lifecycle.seeds import NotAMember
 from hivemind.peer.identity import Identity
 from hivemind.peer.messages import Claim
 from hivemind.peer.token import JoinToken, parse_token
-from hivemind.peer.vouch import join_secret_of
+from hivemind.peer.vouch import derive_join_secret
 from runtime.network.overlay import netlink_reader, ranges
 from runtime.network.overlay.errors import OverlayError
 from runtime.peers.errors import IdentityBroken, IdentityMissing, TokenInvalid
 
 log = structlog.get_logger()
 
-_VERDICT_S = 30.0
+_LOST_DETECTION_S = 30.0
 """Maximum time after a node's restart grace period until the cluster declares it lost."""
 _EXAMPLE_PASSWORD = "password"
 """A weak password that is still accepted, because the examples in the API reference log in with it."""
@@ -92,7 +92,7 @@ async def obtain_identity(
         token = await bootstrap.member_token(config, identity.node_id, join_secret)
     else:
         token = _given_token(config)
-    patience_s = config.restart_grace_s + _VERDICT_S if lacks_log else 0.0
+    patience_s = config.restart_grace_s + _LOST_DETECTION_S if lacks_log else 0.0
     return await _join(config, identity.node_id, facts, config.join, token, known=not lacks_log, patience_s=patience_s)
 
 
@@ -107,7 +107,7 @@ async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, n
     others = {address for name, address in stored.items() if name != identity.node_id}
     if expired:
         addresses |= others
-    met = await seeds.meet_all(
+    met = await seeds.identify_seeds(
         identity, addresses - {(own, config.peer_port) for own in (config.bind, config.advertise)}
     )
     found = {each.node_id: each.address for each in met.values() if each.cluster_id == identity.cluster_id}
@@ -140,20 +140,20 @@ async def _new_identity(
     announce: Callable[[str], None],
 ) -> Identity:
     _check_admin_password(config.admin_password)
-    node_id = config.name or generated_name(socket.gethostname())
-    found = partial(_found, config, node_id, hash_password=hash_password, announce=announce)
+    node_id = config.name or generate_node_id(socket.gethostname())
+    found = partial(_create_cluster, config, node_id, hash_password=hash_password, announce=announce)
     if config.cluster_secret is None:
         if config.join:
             return await _join(config, node_id, facts, config.join, _given_token(config), known=False)
         return await found(join_secret=None)
     join_secret = await _join_secret(config.cluster_secret)
     if config.join:
-        async with bootstrap.agreed(config, node_id, join_secret) as decision:
+        async with bootstrap.negotiate_bootstrap(config, node_id, join_secret) as decision:
             match decision:
                 case Join(token, members):
                     others = tuple(seed for seed in config.join if seed not in members)
                     return await _join(config, node_id, facts, members + others, token, known=False)
-                case Found():
+                case Bootstrap():
                     log.info("founding", reason="the first of join, and most of the others have no cluster either")
     return await found(join_secret=join_secret)
 
@@ -167,10 +167,10 @@ def _check_admin_password(password: str | None) -> None:
 
 
 async def _join_secret(cluster_secret: str) -> str:
-    return await trio.to_thread.run_sync(join_secret_of, cluster_secret)
+    return await trio.to_thread.run_sync(derive_join_secret, cluster_secret)
 
 
-async def _found(
+async def _create_cluster(
     config: DaemonConfig,
     node_id: str,
     *,
@@ -178,7 +178,7 @@ async def _found(
     hash_password: Callable[[str], Awaitable[str]],
     announce: Callable[[str], None],
 ) -> Identity:
-    founding = await found_cluster(
+    founding = await init_cluster(
         node_id,
         admin_password=config.admin_password,
         hash_password=hash_password,

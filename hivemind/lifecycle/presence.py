@@ -13,11 +13,11 @@ from consensus.log.errors import ConsensusError
 from consensus.model.node import NodeFacts, NodeStatus
 from consensus.outcomes import Refusal
 from consensus.raft import RaftError, RaftNode
-from consensus.replica.attempts import insist
+from consensus.replica.attempts import retry_until_committed
 from consensus.replica.proposer import Proposer
 from hivemind.cluster.addresses import AddressBook
 from hivemind.lifecycle.errors import StartupError
-from hivemind.lifecycle.first_steps import FirstSteps, StartAsFounder, StartFromBackup
+from hivemind.lifecycle.first_steps import PostJoinSteps, StartAsFounder, StartFromBackup
 from membership import Membership, Peer
 
 log = structlog.get_logger()
@@ -55,7 +55,7 @@ class Presence:
         self._raft = raft
         self._rng = rng
 
-    async def meet_peers(self, membership: Membership, addresses: AddressBook) -> None:
+    async def join_gossip(self, membership: Membership, addresses: AddressBook) -> None:
         """Join gossip through a random sample of the known peers, retrying until one responds."""
         while others := addresses.others(self._node_id):
             chosen = self._rng.sample(sorted(others), min(len(others), _FIRST_PEERS))
@@ -68,7 +68,7 @@ class Presence:
 
     async def announce_start(
         self,
-        steps: FirstSteps | None,
+        steps: PostJoinSteps | None,
         first_steps_done: Callable[[], None],
         serving: trio.Event,
         caught_up: Callable[[], Awaitable[None]],
@@ -81,16 +81,16 @@ class Presence:
             StartupError: the cluster rejects this node.
         """
         if isinstance(steps, StartAsFounder):
-            await insist(self._proposer, steps.command)
+            await retry_until_committed(self._proposer, steps.command)
         if isinstance(steps, StartAsFounder | StartFromBackup):
-            await insist(self._proposer, AddNode(node_id=self._node_id, facts=self._facts))
+            await retry_until_committed(self._proposer, AddNode(node_id=self._node_id, facts=self._facts))
         if isinstance(steps, StartFromBackup) and steps.labels:
-            await insist(self._proposer, LabelNode(self._node_id, steps.labels))
+            await retry_until_committed(self._proposer, LabelNode(self._node_id, steps.labels))
         # Clients choose among the ready nodes, and connect to them at once.
         await serving.wait()
         await caught_up()
         start = StartNode(self._node_id, self._boot_id, self._facts, self._list_not_serving())
-        outcome = await insist(self._proposer, start)
+        outcome = await retry_until_committed(self._proposer, start)
         if isinstance(outcome, Refusal):
             raise StartupError(f"the cluster does not readmit this node: {outcome.message}")
         await trio.to_thread.run_sync(first_steps_done)

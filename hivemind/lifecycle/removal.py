@@ -12,24 +12,24 @@ import trio
 
 from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.view import ClusterView
-from hivemind.lifecycle.leaving import Leaving
+from hivemind.lifecycle.leaving import LeaveHandler
 from hivemind.peer.removal_notices import RemovalNotices
 
-TURNED_AWAY_S = 5.0
+MIN_REJECTED_S = 5.0
 """How long all members must reject this node. A lagging member may not know yet that the node has rejoined."""
-_LOOK_S = 2.0
+_POLL_S = 2.0
 
 
-class Removal:
-    """Watches for this node's removal from the cluster. `noticed` waits for it."""
+class RemovalWatcher:
+    """Watches for this node's removal from the cluster. `wait_for_removal` waits for it."""
 
-    def __init__(self, fsm: StateMachine, cluster: ClusterView, leaving: Leaving, notices: RemovalNotices) -> None:
+    def __init__(self, fsm: StateMachine, cluster: ClusterView, leaving: LeaveHandler, notices: RemovalNotices) -> None:
         self._fsm = fsm
         self._cluster = cluster
         self._leaving = leaving
         self._notices = notices
 
-    async def noticed(self) -> str:
+    async def wait_for_removal(self) -> str:
         """Wait until this node has been removed, and return the reason for the user.
 
         Does not return while the node is leaving voluntarily.
@@ -64,7 +64,7 @@ class Removal:
         Rejections count only while there is no known leader, because a leader that accepts this node is authoritative.
         """
         while True:
-            await trio.sleep(_LOOK_S)
+            await trio.sleep(_POLL_S)
             away_s = self._notices.refused_for_s(trio.current_time())
-            if away_s >= TURNED_AWAY_S and self._cluster.leader_id is None and not self._leaving.under_way:
+            if away_s >= MIN_REJECTED_S and self._cluster.leader_id is None and not self._leaving.under_way:
                 return self._notices.reason

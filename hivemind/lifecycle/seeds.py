@@ -9,14 +9,14 @@ import trio
 
 from hivemind.peer.ca import fingerprint, load_certificate
 from hivemind.peer.identity import Identity
-from hivemind.peer.join import Met, meet
+from hivemind.peer.join import UnverifiedPeer, identify_peer
 from hivemind.peer.token import parse_token
-from hivemind.peer.vouch import UNFOUNDED
+from hivemind.peer.vouch import NO_CLUSTER_ID
 from runtime.peers.errors import PeerError, TokenInvalid
 
-ANSWER_S = 2.0
+RESPONSE_TIMEOUT_S = 2.0
 """How long startup waits for a response. All members may be down."""
-_OTHERS_S = 0.2
+_REMAINING_SEEDS_TIMEOUT_S = 0.2
 """How long to wait for the remaining seeds after one member has responded."""
 
 Address = tuple[str, int]
@@ -29,23 +29,25 @@ class NotAMember(Exception):
     """
 
 
-async def meet_all(identity: Identity, addresses: Iterable[Address], *, timeout_s: float = ANSWER_S) -> dict[str, Met]:
+async def identify_seeds(
+    identity: Identity, addresses: Iterable[Address], *, timeout_s: float = RESPONSE_TIMEOUT_S
+) -> dict[str, UnverifiedPeer]:
     """Contact the addresses, and return the responses of the nodes that are in a cluster, by HOST:PORT.
 
     Returns early once a node of `identity`'s cluster has responded.
     """
-    met: dict[str, Met] = {}
+    met: dict[str, UnverifiedPeer] = {}
 
     async def ask(address: Address) -> None:
         try:
-            answer = await meet(address, node_id=identity.node_id)
+            answer = await identify_peer(address, node_id=identity.node_id)
         except PeerError:
             return
-        if answer.cluster_id == UNFOUNDED:
+        if answer.cluster_id == NO_CLUSTER_ID:
             return
         met[f"{address[0]}:{address[1]}"] = answer
         if answer.cluster_id == identity.cluster_id:
-            scope.deadline = min(scope.deadline, trio.current_time() + _OTHERS_S)
+            scope.deadline = min(scope.deadline, trio.current_time() + _REMAINING_SEEDS_TIMEOUT_S)
 
     with trio.move_on_after(timeout_s) as scope:
         async with trio.open_nursery() as nursery:
@@ -54,7 +56,7 @@ async def meet_all(identity: Identity, addresses: Iterable[Address], *, timeout_
     return met
 
 
-def check_membership(identity: Identity, met: Mapping[str, Met], token: str | None, data_dir: Path) -> None:
+def check_membership(identity: Identity, met: Mapping[str, UnverifiedPeer], token: str | None, data_dir: Path) -> None:
     """Check that this node belongs to the cluster that its settings name. Does no I/O.
 
     The responses in `met` decide. `token` is used only if there are none, because it may be a leftover in the settings
@@ -82,7 +84,7 @@ def check_membership(identity: Identity, met: Mapping[str, Met], token: str | No
     )
 
 
-def clock_is_ahead(met: Iterable[Met], now_s: float) -> bool:
+def clock_is_ahead(met: Iterable[UnverifiedPeer], now_s: float) -> bool:
     """Return whether `now_s` (Unix time) is past the expiry of a running member's certificate.
 
     Members renew their certificates in time, so this means that the local clock is ahead.

@@ -22,13 +22,13 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.observability import service_manager
-from hivemind.orchestrator.volumes.groups import Layout
+from hivemind.orchestrator.volumes.groups import MountLayout
 from hivemind.orchestrator.volumes.handovers import list_targets
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 log = structlog.get_logger()
 
-LONGEST_S = 90.0
+MAX_HANDOVER_S = 90.0
 """How long shutdown waits for all handovers. This allows for a database that takes a minute to stop."""
 LEADERLESS_S = 10.0
 """How long shutdown waits without a leader, as when all machines shut down at once."""
@@ -36,7 +36,7 @@ _REST_OF_STOP_S = 60.0
 """The unit's `TimeoutStopSec`, which the handovers must not use up."""
 _PROPOSE_S = 5.0
 _REMOVAL_S = 5.0
-_LOOK_S = 0.5
+_POLL_S = 0.5
 
 
 class Shutdown:
@@ -69,7 +69,7 @@ class Shutdown:
         """
         if not any(group.mirrors for group in self._list_written()) or not await self._is_final():
             return
-        service_manager.delay_stop("handing volumes over to their replicas", LONGEST_S + _REST_OF_STOP_S)
+        service_manager.delay_stop("handing volumes over to their replicas", MAX_HANDOVER_S + _REST_OF_STOP_S)
         # Fix the list now: another node that is also shutting down must not get its own volumes back.
         volumes = [group.volumes[0] for group in self._list_written() if group.mirrors]
         async with trio.open_nursery() as nursery:
@@ -92,9 +92,9 @@ class Shutdown:
         return group if group is not None and group.writer == self._node_id else None
 
     async def _move(self, volume: str) -> None:
-        with contained(f"volume {volume}"):
-            problem = f"the move took longer than {LONGEST_S:g} s"
-            with trio.move_on_after(LONGEST_S):
+        with catch_and_report(f"volume {volume}"):
+            problem = f"the move took longer than {MAX_HANDOVER_S:g} s"
+            with trio.move_on_after(MAX_HANDOVER_S):
                 problem = await self._try_targets(volume)
             if not problem:
                 log.info("volume_handed_over", volume=volume)
@@ -139,7 +139,7 @@ class Shutdown:
                 led_at_s = trio.current_time()
             elif trio.current_time() - led_at_s >= LEADERLESS_S:
                 return "the cluster has no leader"
-            with trio.move_on_after(_LOOK_S):
+            with trio.move_on_after(_POLL_S):
                 await self._fsm.watch.wait_past(self._fsm.watch.index)
         return ""
 
@@ -157,4 +157,6 @@ class Shutdown:
 def _list_current_targets(state: State, group: VolumeGroup) -> list[str]:
     """Return the target nodes that need only an incremental sync. A full copy is unlikely to finish in time."""
     current = list_intact_mirrors(state, group)
-    return [each for each in list_targets(state, group, Layout(state).make_hosts(group.volumes)) if each in current]
+    return [
+        each for each in list_targets(state, group, MountLayout(state).make_hosts(group.volumes)) if each in current
+    ]

@@ -14,10 +14,10 @@ from consensus.model.backup import S3Target, Target
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.machine import service
 from hivemind.node.data_dir import refuse_foreign_files
-from hivemind.node.lockfile import daemon_of, locked
+from hivemind.node.lockfile import find_daemon_pid, locked
 from hivemind.recovery import first_state, lacks, restoring, unused_node
 from hivemind.recovery.cluster_plan import ClusterPlan
-from hivemind.recovery.restoring import Restoration
+from hivemind.recovery.restoring import RestoreSummary
 
 
 def restore_cluster(
@@ -29,7 +29,7 @@ def restore_cluster(
     node_id: str,
     rehearsal: bool,
     reset_admin: bool,
-) -> Restoration:
+) -> RestoreSummary:
     """Create the first node in `data_dir`, replacing an unused node.
 
     Its daemon then restores the stacks from `target`.
@@ -52,7 +52,7 @@ def restore_cluster(
     labels = first_state.merge_labels(before)
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     refuse_foreign_files(data_dir)
-    if (pid := daemon_of(data_dir)) is not None:
+    if (pid := find_daemon_pid(data_dir)) is not None:
         service.stop_daemon(pid)
     with locked(data_dir):
         unused_node.set_aside(data_dir)

@@ -25,10 +25,10 @@ from hivemind.machine import findings, protection
 from hivemind.machine.findings import Finding, Level, Port
 from hivemind.machine.firewall import reading
 from hivemind.machine.firewall.reading import find_command
-from hivemind.node.lockfile import daemon_of
-from hivemind.own_address import find_link, own_address
-from hivemind.peer.join import meet
-from hivemind.peer.vouch import UNFOUNDED
+from hivemind.node.lockfile import find_daemon_pid
+from hivemind.own_address import find_interface, own_address
+from hivemind.peer.join import identify_peer
+from hivemind.peer.vouch import NO_CLUSTER_ID
 from runtime.engine.base import EngineInfo
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
@@ -37,7 +37,7 @@ from runtime.engine.image_store import find_image_root
 from runtime.network.nft import bridge_probe
 from runtime.network.overlay import wireguard
 from runtime.network.overlay.choice import choose
-from runtime.network.overlay.claim import Claim
+from runtime.network.overlay.claim import OverlayLock
 from runtime.node import disks
 from runtime.node.time_service import is_synchronised
 from runtime.peers.errors import PeerError
@@ -45,43 +45,47 @@ from runtime.proxy.haproxy import ProxyError, find_program
 from runtime.volumes.pool import support
 from runtime.volumes.pool.place import choose_directory, may_have_data
 
-_WRITES = 9
-_ANSWER_S = 2.0
+_SYNC_SAMPLE_COUNT = 9
+_RESPONSE_TIMEOUT_S = 2.0
 
 _DOCKER_SETTINGS = Path("/etc/docker/daemon.json")
 
 
 async def examine(config: DaemonConfig) -> list[Finding]:
-    running = await trio.to_thread.run_sync(daemon_of, config.data_dir)
-    engine_findings, docker = await _engine(config)
-    overlay = await _overlay(config, docker, running=running is not None)
+    running = await trio.to_thread.run_sync(find_daemon_pid, config.data_dir)
+    engine_findings, docker = await _check_engine(config)
+    overlay = await _check_overlay(config, docker, running=running is not None)
     has_overlay = bool(docker) and config.overlay is not OverlayMode.OFF
     return [
-        *(_running(running) if running is not None else await trio.to_thread.run_sync(_ports, config)),
-        findings.tls(config.tls, config.bind, has_certificate=config.tls_cert is not None),
+        *(
+            _report_running_daemon(running)
+            if running is not None
+            else await trio.to_thread.run_sync(_check_ports, config)
+        ),
+        findings.evaluate_tls(config.tls, config.bind, has_certificate=config.tls_cert is not None),
         *engine_findings,
         *overlay,
-        *_isolation(config, docker, running=running is not None),
+        *_check_isolation(config, docker, running=running is not None),
         *await trio.to_thread.run_sync(partial(reading.examine, config, has_overlay=has_overlay)),
-        await trio.to_thread.run_sync(_proxy),
-        findings.keepalived(is_installed=find_command("keepalived") is not None),
-        findings.lego(find_command("lego")),
-        *([findings.git(find_command("git"))] if docker else ()),
-        findings.clock(await trio.to_thread.run_sync(is_synchronised), await _clocks(config)),
-        *_address(config),
-        *await trio.to_thread.run_sync(_disk, config.data_dir),
+        await trio.to_thread.run_sync(_check_proxy),
+        findings.evaluate_keepalived(is_installed=find_command("keepalived") is not None),
+        findings.evaluate_lego(find_command("lego")),
+        *([findings.evaluate_git(find_command("git"))] if docker else ()),
+        findings.evaluate_clock(await trio.to_thread.run_sync(is_synchronised), await _measure_clock_offsets(config)),
+        *_check_address(config),
+        *await trio.to_thread.run_sync(_check_disk, config.data_dir),
         await trio.to_thread.run_sync(_examine_pool, config, docker),
-        findings.memory(psutil.virtual_memory().total),
+        findings.evaluate_memory(psutil.virtual_memory().total),
         *await protection.examine(config, docker, running),
-        *await _others(config),
+        *await _check_join_addresses(config),
     ]
 
 
-def _running(pid: int) -> list[Finding]:
+def _report_running_daemon(pid: int) -> list[Finding]:
     return [Finding("ports", Level.OK, f"the daemon runs (pid {pid})")]
 
 
-def _ports(config: DaemonConfig) -> list[Finding]:
+def _check_ports(config: DaemonConfig) -> list[Finding]:
     wanted: dict[Port, str] = {
         (config.api_port, "tcp"): "api_port",
         (config.peer_port, "tcp"): "peer_port",
@@ -89,13 +93,13 @@ def _ports(config: DaemonConfig) -> list[Finding]:
     }
     taken = {}
     for port, protocol in wanted:
-        reason = _taken(config.bind, port, protocol)
+        reason = _explain_port_unavailable(config.bind, port, protocol)
         if reason is not None:
             taken[port, protocol] = reason
-    return findings.ports(taken, wanted)
+    return findings.evaluate_ports(taken, wanted)
 
 
-def _taken(bind: str, port: int, protocol: str) -> str | None:
+def _explain_port_unavailable(bind: str, port: int, protocol: str) -> str | None:
     """Return why the port cannot be bound, or None if it can."""
     family = socket.AF_INET6 if ":" in bind else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM) as probe:
@@ -106,12 +110,12 @@ def _taken(bind: str, port: int, protocol: str) -> str | None:
             if protocol == "tcp":
                 probe.listen(1)
         except OSError as error:
-            owner = _owner(bind, port, protocol) if error.errno == errno.EADDRINUSE else ""
+            owner = _describe_port_owner(bind, port, protocol) if error.errno == errno.EADDRINUSE else ""
             return f"{os.strerror(error.errno or 0).lower()}{owner}"
     return None
 
 
-def _owner(bind: str, port: int, protocol: str) -> str:
+def _describe_port_owner(bind: str, port: int, protocol: str) -> str:
     everywhere = ("0.0.0.0", "::")
     for connection in psutil.net_connections(protocol):
         if not connection.laddr or connection.laddr.port != port or connection.raddr or not connection.pid:
@@ -125,7 +129,7 @@ def _owner(bind: str, port: int, protocol: str) -> str:
     return ""
 
 
-async def _engine(config: DaemonConfig) -> tuple[list[Finding], str]:
+async def _check_engine(config: DaemonConfig) -> tuple[list[Finding], str]:
     """Check the container engine.
 
     Return the findings, and Docker's address, or "" if it is unused or unreachable.
@@ -141,7 +145,7 @@ async def _engine(config: DaemonConfig) -> tuple[list[Finding], str]:
         rest = "" if level is Level.PROBLEM else ". Without Docker, a new node runs commands without containers"
         return [Finding("engine", level, f"{error}{rest}", findings.engine_advice(str(error)))], ""
     else:
-        found = [findings.engine(info.name, info.version), *findings.snap(info.data_root)]
+        found = [findings.evaluate_engine(info.name, info.version), *findings.evaluate_snap(info.data_root)]
         found += findings.open_files(info.name, info.version, has_own_default=_has_default_file_limit())
         memory = [] if info.limits_memory else [findings.NO_MEMORY_LIMITS]
         return [*found, *memory, *_examine_engine_disks(info)], engine.networks.host
@@ -156,12 +160,12 @@ def _has_default_file_limit() -> bool:
         return False
 
 
-async def _overlay(config: DaemonConfig, docker_host: str, *, running: bool) -> list[Finding]:
+async def _check_overlay(config: DaemonConfig, docker_host: str, *, running: bool) -> list[Finding]:
     if running:
         return [Finding("overlay", Level.OK, "`hivemind overlay ls` shows its state")]
     if not docker_host or config.overlay is OverlayMode.OFF:
         return []
-    claim = Claim()
+    claim = OverlayLock()
     try:
         chosen = await choose(
             config.overlay, engine="docker", docker_host=docker_host, advertise=config.advertise, claim=claim
@@ -186,27 +190,27 @@ async def _overlay(config: DaemonConfig, docker_host: str, *, running: bool) -> 
     return found
 
 
-def _isolation(config: DaemonConfig, docker_host: str, *, running: bool) -> list[Finding]:
+def _check_isolation(config: DaemonConfig, docker_host: str, *, running: bool) -> list[Finding]:
     if not docker_host or config.overlay is OverlayMode.OFF:
         return []
     return [findings.bridge_filter(is_loaded=bridge_probe.SETTINGS.exists(), is_running=running)]
 
 
-def _proxy() -> Finding:
+def _check_proxy() -> Finding:
     """Check that HAProxy, which serves the domains of apps, is installed."""
     try:
         version = subprocess.run([find_program(), "-v"], capture_output=True, text=True, check=True).stdout
     except (ProxyError, subprocess.CalledProcessError) as error:
-        return findings.proxy("", str(error))
-    return findings.proxy(version)
+        return findings.evaluate_proxy("", str(error))
+    return findings.evaluate_proxy(version)
 
 
-async def _clocks(config: DaemonConfig) -> dict[str, float]:
+async def _measure_clock_offsets(config: DaemonConfig) -> dict[str, float]:
     """Return how many seconds this clock is ahead of each node in `join`, using the Date headers of their APIs."""
     ahead_s: dict[str, float] = {}
 
     async def compare(host: str) -> None:
-        seconds = await trio.to_thread.run_sync(partial(_ahead_s, host, config), abandon_on_cancel=True)
+        seconds = await trio.to_thread.run_sync(partial(_measure_clock_offset_s, host, config), abandon_on_cancel=True)
         if seconds is not None:
             ahead_s[host] = seconds
 
@@ -216,13 +220,13 @@ async def _clocks(config: DaemonConfig) -> dict[str, float]:
     return ahead_s
 
 
-def _ahead_s(host: str, config: DaemonConfig) -> float | None:
+def _measure_clock_offset_s(host: str, config: DaemonConfig) -> float | None:
     """Return how many seconds this clock is ahead of the host's, or None if its API does not respond."""
-    connection = HTTPConnection(host, config.api_port, timeout=_ANSWER_S)
+    connection = HTTPConnection(host, config.api_port, timeout=_RESPONSE_TIMEOUT_S)
     if config.public_scheme == "https":
         # Skip verification: only the time is read, and a wrong clock would make certificates look invalid.
         context = ssl._create_unverified_context()
-        connection = HTTPSConnection(host, config.api_port, timeout=_ANSWER_S, context=context)
+        connection = HTTPSConnection(host, config.api_port, timeout=_RESPONSE_TIMEOUT_S, context=context)
     try:
         connection.request("HEAD", "/")
         date = connection.getresponse().getheader("Date")
@@ -233,21 +237,21 @@ def _ahead_s(host: str, config: DaemonConfig) -> float | None:
         connection.close()
 
 
-def _address(config: DaemonConfig) -> list[Finding]:
+def _check_address(config: DaemonConfig) -> list[Finding]:
     """Check that an interface has the advertised address, and check its MTU."""
-    link, inner = find_link(config.advertise), own_address(config.bind)
+    link, inner = find_interface(config.advertise), own_address(config.bind)
     found = [] if link else [findings.missing_address(config.advertise, inner)]
-    if link := link or find_link(inner):
-        found.append(findings.mtu(link, psutil.net_if_stats()[link].mtu))
+    if link := link or find_interface(inner):
+        found.append(findings.evaluate_mtu(link, psutil.net_if_stats()[link].mtu))
     return found
 
 
-def _disk(data_dir: Path) -> list[Finding]:
+def _check_disk(data_dir: Path) -> list[Finding]:
     place = next(folder for folder in (data_dir.absolute(), *data_dir.absolute().parents) if folder.is_dir())
     disk = disks.measure(place)
     return [
-        findings.disk(str(place), disk, "set data_dir to a larger disk"),
-        *findings.sync(str(place), _sync_time(place)),
+        findings.evaluate_disk(str(place), disk, "set data_dir to a larger disk"),
+        *findings.evaluate_sync_latency(str(place), _measure_sync_time(place)),
     ]
 
 
@@ -255,7 +259,7 @@ def _examine_pool(config: DaemonConfig, docker_host: str) -> Finding:
     directory = choose_directory(config.data_dir, config.pool_dir)
     # Only root can inspect the storage pool of root's daemon.
     has_data = os.geteuid() == 0 and may_have_data(directory)
-    return findings.pool(str(directory), support.examine(directory, docker_host), has_data=has_data)
+    return findings.evaluate_pool(str(directory), support.detect_support(directory, docker_host), has_data=has_data)
 
 
 def _examine_engine_disks(info: EngineInfo) -> list[Finding]:
@@ -265,18 +269,18 @@ def _examine_engine_disks(info: EngineInfo) -> list[Finding]:
     if images is not None and not images.is_relative_to(info.data_root):
         advice[str(images)] = "move the images to a larger disk, by `root` in /etc/containerd/config.toml"
     return [
-        findings.disk(place, disks.measure(Path(place)), other)
+        findings.evaluate_disk(place, disks.measure(Path(place)), other)
         for place, other in advice.items()
         if os.access(place, os.X_OK)
     ]
 
 
-def _sync_time(folder: Path) -> float | None:
+def _measure_sync_time(folder: Path) -> float | None:
     """Measure the median time of a small synced write, in seconds. Return None if `folder` is not writable."""
     times = []
     try:
         with tempfile.TemporaryFile(dir=folder) as file:
-            for _ in range(_WRITES):
+            for _ in range(_SYNC_SAMPLE_COUNT):
                 start_s = time.perf_counter()
                 file.write(bytes(4096))
                 file.flush()
@@ -287,20 +291,20 @@ def _sync_time(folder: Path) -> float | None:
     return statistics.median(times)
 
 
-async def _others(config: DaemonConfig) -> list[Finding]:
+async def _check_join_addresses(config: DaemonConfig) -> list[Finding]:
     """Check which nodes respond at the `join` addresses."""
     found: dict[tuple[str, int], Finding] = {}
 
     async def ask(seed: tuple[str, int]) -> None:
         where = f"{seed[0]}:{seed[1]}"
         try:
-            met = await meet(seed, node_id=config.name or "doctor")
+            met = await identify_peer(seed, node_id=config.name or "doctor")
         except PeerError as error:
             advice = "start its daemon; if it runs, open its firewall for 7946/tcp and 7946/udp"
             reason = str(error).replace(f"{where}: cannot connect to {where}", f"cannot connect to {where}")
             found[seed] = Finding("join", Level.NOTE, reason, advice.replace("7946", str(seed[1])))
         else:
-            cluster = "no cluster yet" if met.cluster_id == UNFOUNDED else f"cluster {met.cluster_id}"
+            cluster = "no cluster yet" if met.cluster_id == NO_CLUSTER_ID else f"cluster {met.cluster_id}"
             found[seed] = Finding("join", Level.OK, f"{where} is {met.node_id}, of {cluster}")
 
     own = {(address, config.peer_port) for address in (config.advertise, config.bind)}

@@ -55,8 +55,10 @@ class Finding(Struct, frozen=True):
     advice: str = ""
 
 
-def tls(setting: str, bind: str, *, has_certificate: bool) -> Finding:
-    """Report whether credentials can reach the API unencrypted. `setting` is the value of the `tls` setting."""
+def evaluate_tls(setting: str, bind: str, *, has_certificate: bool) -> Finding:
+    """Report whether credentials can reach the API unencrypted. `setting` is the value of the `evaluate_tls`
+    setting.
+    """
     if has_certificate or setting == "auto":
         return Finding("tls", Level.OK, "the API accepts only TLS")
     if setting == "required":
@@ -70,7 +72,7 @@ def tls(setting: str, bind: str, *, has_certificate: bool) -> Finding:
     return Finding("tls", Level.NOTE, text, "once all of them use https://, set `tls: required`")
 
 
-def ports(taken: Mapping[Port, str], wanted: Mapping[Port, str]) -> list[Finding]:
+def evaluate_ports(taken: Mapping[Port, str], wanted: Mapping[Port, str]) -> list[Finding]:
     """Report whether the ports that the daemon needs are free.
 
     Args:
@@ -118,7 +120,7 @@ NO_MEMORY_LIMITS = Finding(
 )
 
 
-def engine(name: str, version: str) -> Finding:
+def evaluate_engine(name: str, version: str) -> Finding:
     numbers = tuple(int(number) for number in re.findall(r"\d+", version)[:2])
     if name == "docker" and numbers and numbers < MIN_DOCKER:
         least = ".".join(map(str, MIN_DOCKER))
@@ -139,7 +141,7 @@ def open_files(name: str, version: str, *, has_own_default: bool) -> list[Findin
     return [Finding("engine", Level.NOTE, text, advice)]
 
 
-def snap(data_root: str) -> list[Finding]:
+def evaluate_snap(data_root: str) -> list[Finding]:
     """Warn if Docker is installed as a snap, which is detected from its data directory `data_root`."""
     if not data_root.startswith("/var/snap/"):
         return []
@@ -147,7 +149,7 @@ def snap(data_root: str) -> list[Finding]:
     return [Finding("engine", Level.NOTE, text, "move its data, and replace it with `apt install docker.io`")]
 
 
-def clock(synchronised: bool | None, ahead_s: Mapping[str, float]) -> Finding:
+def evaluate_clock(synchronised: bool | None, ahead_s: Mapping[str, float]) -> Finding:
     """Report whether the machine's clock is accurate.
 
     Args:
@@ -169,7 +171,7 @@ def clock(synchronised: bool | None, ahead_s: Mapping[str, float]) -> Finding:
     )
 
 
-def disk(place: str, measured: Disk, other: str) -> Finding:
+def evaluate_disk(place: str, measured: Disk, other: str) -> Finding:
     """Report a disk's free space. `other` is the advice to give as an alternative to freeing space."""
     # A small disk counts as full only when very little is left, but an image needs more than that.
     room = min(measured.room, 2 * measured.free / _IMAGE_BYTES)
@@ -184,7 +186,7 @@ def disk(place: str, measured: Disk, other: str) -> Finding:
     )
 
 
-def sync(place: str, sync_s: float | None) -> list[Finding]:
+def evaluate_sync_latency(place: str, sync_s: float | None) -> list[Finding]:
     """Report a slow or unwritable disk.
 
     `sync_s` is the time of a small synced write, or None if writing failed.
@@ -197,7 +199,7 @@ def sync(place: str, sync_s: float | None) -> list[Finding]:
     return [Finding("disk", Level.NOTE, text, "set data_dir to an SSD")]
 
 
-def proxy(version: str, problem: str = "") -> Finding:
+def evaluate_proxy(version: str, problem: str = "") -> Finding:
     """Report whether HAProxy is usable.
 
     `version` is the output of `haproxy -v`, or "" if `problem` prevented it.
@@ -211,14 +213,14 @@ def proxy(version: str, problem: str = "") -> Finding:
     return Finding("domains", Level.OK, f"HAProxy, {found[0]}")
 
 
-def keepalived(*, is_installed: bool) -> Finding:
+def evaluate_keepalived(*, is_installed: bool) -> Finding:
     if is_installed:
         return Finding("addresses", Level.OK, "keepalived is installed")
     text = "this machine would hold no floating address on a LAN: keepalived is not installed"
     return Finding("addresses", Level.NOTE, text, "`apt install keepalived`")
 
 
-def pool(place: str, support: Support, *, has_data: bool) -> Finding:
+def evaluate_pool(place: str, support: Support, *, has_data: bool) -> Finding:
     """Report whether a storage pool can be used. `has_data` says whether one already exists in `place`.
 
     If none exists, a lack of support only means that some features are unavailable.
@@ -242,14 +244,14 @@ def bridge_filter(*, is_loaded: bool, is_running: bool) -> Finding:
     return Finding("isolation", Level.PROBLEM, text, "`modprobe br_netfilter`, or install a kernel that has it")
 
 
-def git(path: str | None) -> Finding:
+def evaluate_git(path: str | None) -> Finding:
     """Report whether git, which pipelines need, is installed. `path` is its location, or None."""
     if path is None:
         return Finding("pipelines", Level.NOTE, "this node cannot run them without git", "`apt install git`")
     return Finding("pipelines", Level.OK, f"git, {path}")
 
 
-def lego(path: str | None) -> Finding:
+def evaluate_lego(path: str | None) -> Finding:
     """Report whether lego, which wildcard certificates need, is installed. `path` is its location, or None."""
     if path is None:
         return Finding(
@@ -258,7 +260,7 @@ def lego(path: str | None) -> Finding:
     return Finding("wildcards", Level.OK, f"lego, {path}")
 
 
-def memory(total_bytes: int) -> Finding:
+def evaluate_memory(total_bytes: int) -> Finding:
     if total_bytes >= MIN_MEMORY_BYTES:
         return Finding("memory", Level.OK, f"{total_bytes >> 20} MiB")
     return Finding("memory", Level.NOTE, f"{total_bytes >> 20} MiB", f"a node needs {MIN_MEMORY_BYTES >> 20} MiB")
@@ -272,7 +274,7 @@ def oom_protection(score: int) -> Finding:
     return Finding("oom", Level.NOTE, text, "run it as root with CAP_SYS_RESOURCE, or with `OOMScoreAdjust=-900`")
 
 
-def reserve(planned: Limits, present: Limits, *, outside: int) -> list[Finding]:
+def evaluate_reserve(planned: Limits, present: Limits, *, outside: int) -> list[Finding]:
     """Report whether memory and process IDs are reserved for the daemon and the system.
 
     Args:
@@ -298,7 +300,7 @@ def reserve(planned: Limits, present: Limits, *, outside: int) -> list[Finding]:
     return found
 
 
-def mtu(link: str, size: int) -> Finding:
+def evaluate_mtu(link: str, size: int) -> Finding:
     if size >= MIN_MTU:
         return Finding("mtu", Level.OK, f"{size} on {link}")
     text = f"{size} on {link}: too small for IPv6, and for protocols such as QUIC"

@@ -41,4 +41,4 @@ async def _examine_reserve(config: DaemonConfig, docker_host: str, daemon_pid: i
     shown = {controller: cgroups.read_limit(controller, placement.group) for controller in CONTROLLERS}
     present = Limits({controller: limit for controller, limit in shown.items() if limit is not None})
     outside = sum(not (present.amounts and cgroups.has_child(placement.group, each)) for each in running)
-    return findings.reserve(planned, present, outside=outside)
+    return findings.evaluate_reserve(planned, present, outside=outside)

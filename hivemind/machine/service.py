@@ -21,10 +21,10 @@ from runtime.network.dns.standby_keeper import end_standby, socket_path
 
 NAME = "hivemind.service"
 UNITS = Path("/etc/systemd/system")
-_SYSTEMD_RUNS = Path("/run/systemd/system")
+_SYSTEMD_RUNTIME_DIR = Path("/run/systemd/system")
 _DOCKER_UNIT, _PODMAN_UNIT = "docker.service", "podman.socket"
-_LOOK_PAUSE_S = 0.5
-_FIRST_CONFIG = """\
+_POLL_INTERVAL_S = 0.5
+_INITIAL_CONFIG = """\
 # Settings of this node: `hivemind daemon --help` lists all. The same file fits all machines:
 #
 # join: [10.0.0.1, 10.0.0.2, 10.0.0.3]
@@ -37,15 +37,15 @@ class ServiceError(Exception):
     """The unit could not be installed or removed. The message is meant for the user."""
 
 
-def unit(config: Path, engine_unit: str = _DOCKER_UNIT) -> str:
+def render_unit(config: Path, engine_unit: str = _DOCKER_UNIT) -> str:
     """Return the text of a systemd unit that runs this installation of Hivemind with the settings in `config`.
 
     The unit also starts `engine_unit`, unless that is "".
     """
     template = files(__package__).joinpath(NAME).read_text()
     values = {
-        "@PROGRAM@": " ".join(map(_quoted, _program())),
-        "@CONFIG@": _quoted(str(config)),
+        "@PROGRAM@": " ".join(map(_quote, _program())),
+        "@CONFIG@": _quote(str(config)),
         "@ENGINE@": f" {engine_unit}".rstrip(),
     }
     # Replace in a single pass, because a path may look like a placeholder.
@@ -65,22 +65,22 @@ def install(config: Path) -> DaemonConfig:
         config.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
         # Keep the file private, because it will contain secrets.
         config.touch(mode=0o600)
-        config.write_text(_FIRST_CONFIG)
+        config.write_text(_INITIAL_CONFIG)
     settings = load({}, {}, config)
-    (UNITS / NAME).write_text(unit(config, _find_engine_unit(settings)))
+    (UNITS / NAME).write_text(render_unit(config, _find_engine_unit(settings)))
     _systemctl("daemon-reload")
     _systemctl("enable", NAME)
     try:
         _systemctl("restart", NAME)
     except ServiceError as error:
-        reason = _last_words()
+        reason = _read_last_journal_line()
         raise ServiceError(f"the daemon does not start: {reason}" if reason else str(error)) from error
     return settings
 
 
 def stop_daemon(pid: int) -> None:
     """Stop the service, whose daemon must be the process `pid`. Raises ServiceError."""
-    if not _SYSTEMD_RUNS.is_dir() or _property("MainPID") != str(pid):
+    if not _SYSTEMD_RUNTIME_DIR.is_dir() or _property("MainPID") != str(pid):
         raise ServiceError(f"a daemon uses the data directory (pid {pid}): stop it first")
     _systemctl("stop", NAME)
 
@@ -99,7 +99,7 @@ def uninstall() -> None:
     if not (UNITS / NAME).exists():
         raise ServiceError(f"{UNITS / NAME} does not exist: the service is not installed by this command")
     while _property("ActiveState") == "active" and _property("StatusText") == LEAVING:
-        time.sleep(_LOOK_PAUSE_S)
+        time.sleep(_POLL_INTERVAL_S)
     _systemctl("disable", "--now", NAME)
     run_interruptible(end_standby, socket_path())
     release_addresses(_find_data_dir((UNITS / NAME).read_text()))
@@ -142,7 +142,7 @@ def _find_engine_unit(settings: DaemonConfig) -> str:
             return ""
 
 
-def _last_words() -> str:
+def _read_last_journal_line() -> str:
     """Return the daemon's last journal line without its "hivemind: " prefix, or "" if there is none."""
     options = ["--unit", NAME, "--identifier", "hivemind", "--lines", "1", "--output", "cat", "--quiet", "--no-pager"]
     done = subprocess.run(["journalctl", *options], capture_output=True, text=True, check=False)
@@ -156,7 +156,7 @@ def _property(name: str) -> str:
 def _check_machine() -> None:
     if os.geteuid() != 0:
         raise ServiceError("root is required, because the unit is in /etc/systemd/system")
-    if not _SYSTEMD_RUNS.is_dir():
+    if not _SYSTEMD_RUNTIME_DIR.is_dir():
         raise ServiceError("systemd does not run on this machine. `--print` shows the unit, as an example for others")
 
 
@@ -168,7 +168,7 @@ def _program() -> list[str]:
     return [sys.executable, "-m", "hivemind"]
 
 
-def _quoted(text: str) -> str:
+def _quote(text: str) -> str:
     """Quote `text` as one word of a unit's command line (systemd.syntax(7), systemd.service(5))."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%").replace("$", "$$")
     escaped = re.sub(r"[\x00-\x1f\x7f]", lambda found: f"\\x{ord(found[0]):02x}", escaped)

@@ -25,20 +25,20 @@ class Section(Struct, frozen=True):
 
 
 @cache
-def reader() -> MarkdownIt:
+def create_parser() -> MarkdownIt:
     # Imported lazily, because the import takes 0.1 s.
     from markdown_it import MarkdownIt
 
     return MarkdownIt("commonmark", {"html": True}).enable("table")
 
 
-def parsed(text: str) -> Sequence[Token]:
+def parse_markdown(text: str) -> Sequence[Token]:
     """Parse Markdown into tokens, and give each heading a unique `id` attribute."""
-    tokens = reader().parse(text)
+    tokens = create_parser().parse(text)
     used: dict[str, int] = {}
     for heading, inline in pairwise(tokens):
         if heading.type == "heading_open":
-            name = anchor(plain(inline))
+            name = anchor(extract_text(inline))
             used[name] = used.get(name, -1) + 1
             heading.attrSet("id", f"{name}-{used[name]}" if used[name] else name)
     return tokens
@@ -49,7 +49,7 @@ def anchor(heading: str) -> str:
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 
 
-def plain(inline: Token) -> str:
+def extract_text(inline: Token) -> str:
     """Return the text of a heading, paragraph or table cell, without markup."""
     return "".join(" " if part.type == "softbreak" else part.content for part in inline.children or ())
 
@@ -60,10 +60,10 @@ def sections(tokens: Sequence[Token]) -> Iterator[Section]:
         if token.type == "heading_open":
             if title:
                 yield Section(level, title, name, " ".join(words))
-            level, title, words = int(token.tag[1]), plain(tokens[place + 1]), []
+            level, title, words = int(token.tag[1]), extract_text(tokens[place + 1]), []
             name = "" if level == 1 else str(token.attrGet("id"))
         elif token.type == "inline" and tokens[place - 1].type != "heading_open":
-            words.append(plain(token))
+            words.append(extract_text(token))
         elif token.type == "fence":
             words.append(" ".join(token.content.split()))
     yield Section(level, title, name, " ".join(words))

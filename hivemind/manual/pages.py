@@ -40,7 +40,7 @@ class Page(Struct, frozen=True):
 def pages() -> tuple[Page, ...]:
     """Return all pages except the index, in the order in which the index lists them."""
     return tuple(
-        Page(topic, title, guide, about, text_of(f"{folder}/{topic}"))
+        Page(topic, title, guide, about, read_page(f"{folder}/{topic}"))
         for guide, rows in _GUIDE.findall(_read(f"{INDEX}.md"))
         for title, folder, topic, about in _ROW.findall(rows)
     )
@@ -53,7 +53,7 @@ def redirects() -> Mapping[str, str]:
     return dict(rows)
 
 
-def text_of(path: str) -> str:
+def read_page(path: str) -> str:
     """Return the Markdown of the page at `path` (given without ``.md``), with folders removed from links."""
     return _LINK_FOLDER.sub("", _read(f"{path}.md"))
 

@@ -14,13 +14,13 @@ from itertools import groupby
 from typing import TYPE_CHECKING
 
 from api.deps import StaticFile
-from hivemind.manual.markdown import links, parsed, reader, sections
-from hivemind.manual.pages import INDEX, Page, pages, redirects, text_of
+from hivemind.manual.markdown import create_parser, links, parse_markdown, sections
+from hivemind.manual.pages import INDEX, Page, pages, read_page, redirects
 
 if TYPE_CHECKING:
     from markdown_it.token import Token
 
-_TYPES = {
+_CONTENT_TYPES = {
     "css": "text/css; charset=utf-8",
     "js": "text/javascript; charset=utf-8",
     "png": "image/png",
@@ -38,12 +38,12 @@ def site() -> Mapping[str, StaticFile]:
     A page is at ``/docs/TOPIC``, and its Markdown at the same path with ``.md`` appended. The index is at ``/docs`` and
     ``/docs/``. Only browsers see a URL's fragment, so static/manual.js handles the redirects.
     """
-    index = Page(INDEX, "Manual", "", "", text_of(INDEX))
-    served = {"/docs": _html(index, below="docs/"), "/docs/": _html(index, below="")}
+    index = Page(INDEX, "Manual", "", "", read_page(INDEX))
+    served = {"/docs": _render_page(index, below="docs/"), "/docs/": _render_page(index, below="")}
     found = []
     for page in pages():
-        tokens = parsed(page.text)
-        served[f"/docs/{page.topic}"] = _html(page, below="", tokens=tokens)
+        tokens = parse_markdown(page.text)
+        served[f"/docs/{page.topic}"] = _render_page(page, below="", tokens=tokens)
         served[f"/docs/{page.topic}.md"] = _file("md", page.text)
         found += [
             (page.topic, page.title, each.title, each.anchor, each.text, "" if each.anchor else page.about)
@@ -53,29 +53,29 @@ def site() -> Mapping[str, StaticFile]:
         if "#" not in old:
             page = next(each for each in pages() if each.topic == new.partition("#")[0])
             notice = f"# Page moved\n\nSee [{page.title}]({new}).\n"
-            served[f"/docs/{old}"] = _html(Page(old, page.title, "", "", notice), below="")
+            served[f"/docs/{old}"] = _render_page(Page(old, page.title, "", "", notice), below="")
             served[f"/docs/{old}.md"] = served[f"/docs/{page.topic}.md"]
     served["/docs/search.json"] = _file("json", json.dumps(found, ensure_ascii=False, separators=(",", ":")))
     for name in ("manual/static", "docs", "docs/guide"):
         for file in files("hivemind").joinpath(name).iterdir():
             suffix = file.name.rpartition(".")[2]
             if suffix in ("css", "js", "png", "json", "yaml"):
-                served[f"/docs/{file.name}"] = StaticFile(file.read_bytes(), _TYPES[suffix])
+                served[f"/docs/{file.name}"] = StaticFile(file.read_bytes(), _CONTENT_TYPES[suffix])
     return served
 
 
 def _file(suffix: str, text: str) -> StaticFile:
-    return StaticFile(text.encode(), _TYPES[suffix])
+    return StaticFile(text.encode(), _CONTENT_TYPES[suffix])
 
 
-def _html(page: Page, *, below: str, tokens: Sequence[Token] | None = None) -> StaticFile:
+def _render_page(page: Page, *, below: str, tokens: Sequence[Token] | None = None) -> StaticFile:
     """Render a page as HTML. `below` is the relative URL prefix that leads from this page to the other pages."""
-    tokens = parsed(page.text) if tokens is None else tokens
+    tokens = parse_markdown(page.text) if tokens is None else tokens
     for link in links(tokens):
         if (match := _PAGE_LINK.fullmatch(str(link.attrGet("href")))) is not None:
             topic = "" if match[1] == INDEX else match[1]
             link.attrSet("href", f"{below}{topic}{match[2] or ''}" or "./")
-    content = reader().renderer.render(tokens, reader().options, {})
+    content = create_parser().renderer.render(tokens, create_parser().options, {})
     content = content.replace("<table>", '<div class="scroll"><table>').replace("</table>", "</table></div>")
     content = re.sub(r'(<img src=")(?!https?:)', rf"\g<1>{below}", content)
     title = "Hivemind manual" if page.topic == INDEX else f"{escape(page.title)} – Hivemind manual"

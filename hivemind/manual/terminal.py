@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from hivemind.manual.markdown import links, parsed
+from hivemind.manual.markdown import links, parse_markdown
 from hivemind.manual.pages import Page, pages
 
 if TYPE_CHECKING:
@@ -20,13 +20,13 @@ Columns = Callable[[Sequence[Sequence[str]], int], list[str]]
 The first row holds the headers.
 """
 _INDENT = "    "
-_SHORT = 40
+_MAX_UNBROKEN_CODE_CHARS = 40
 _FIXED_SPACE = "\xa0"
 
 
 def page_text(page: Page, width: int, columns: Columns, heading: Callable[[str], str]) -> str:
     """Render a page as text of at most `width` columns. `heading` is a function that emphasises a heading."""
-    tokens = parsed(page.text)
+    tokens = parse_markdown(page.text)
     lines = [line for block in _blocks(tokens, width, columns, heading) for line in (*block, "")]
     topics = {str(link.attrGet("href")).partition("#")[0].removesuffix(".md") for link in links(tokens)}
     others = sorted(topics & {each.topic for each in pages()} - {page.topic})
@@ -63,7 +63,7 @@ def _blocks(
             case "tr_open":
                 rows.append([])
             case "th_open" | "td_open":
-                rows[-1].append(_alone(_text(tokens[place + 1])))
+                rows[-1].append(_strip_code_only_cell(_text(tokens[place + 1])))
             case "table_close":
                 yield columns(rows, width)
                 rows = []
@@ -84,7 +84,7 @@ def _blocks(
 
 def _wrapped(text: str, width: int, start: str = "") -> list[str]:
     """Wrap text to `width`, without breaking short code spans. `start` is a list item's bullet or number."""
-    kept = re.sub(rf"`[^`]{{,{_SHORT}}}`", lambda code: code[0].replace(" ", _FIXED_SPACE), text)
+    kept = re.sub(rf"`[^`]{{,{_MAX_UNBROKEN_CODE_CHARS}}}`", lambda code: code[0].replace(" ", _FIXED_SPACE), text)
     lines = textwrap.wrap(
         kept,
         width,
@@ -105,6 +105,6 @@ def _text(inline: Token) -> str:
     return "".join(parts)
 
 
-def _alone(cell: str) -> str:
+def _strip_code_only_cell(cell: str) -> str:
     """Remove the backticks from a table cell that contains only code."""
     return cell.replace("`", "") if re.fullmatch(r"(?:`[^`]+`(?:, )?)+", cell) else cell

@@ -17,8 +17,8 @@ import trio
 from consensus.clock import read_machine_s
 from consensus.replica.state_machine import StateMachine
 from hivemind.config import DaemonConfig
-from hivemind.own_address import LOOPBACK, find_link, own_address
-from runtime.supervision.problems import note_problem
+from hivemind.own_address import LOOPBACK, find_interface, own_address
+from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
 
@@ -28,7 +28,7 @@ SETTLE_S = 10.0
 _EXPIRED = "its certificate has expired by this machine's clock, so the daemon cannot restart with a new address"
 
 
-class AddressChange:
+class AddressChangeWatcher:
     """Watches the advertised address, and restarts the daemon when a new address replaces it.
 
     Args:
@@ -50,7 +50,7 @@ class AddressChange:
         self._original = original
         self._restart = restart
         self._is_expired = is_expired
-        self._was_local = find_link(config.advertise) is not None
+        self._was_local = find_interface(config.advertise) is not None
         """Whether the advertised address was on a local interface at startup. Always false behind NAT."""
 
     async def run(self) -> None:
@@ -65,7 +65,7 @@ class AddressChange:
                 # A starting daemon knows only the machine's time, and exits if its certificate seems expired.
                 if self._is_expired(read_machine_s()):
                     log.error("daemon_not_restarted", reason=_EXPIRED)
-                    note_problem("daemon_not_restarted", _EXPIRED)
+                    record_problem("daemon_not_restarted", _EXPIRED)
                 else:
                     log.info("address_replaced", old=self._config.advertise, new=found, action="restarting the daemon")
                     self._restart()
@@ -74,7 +74,7 @@ class AddressChange:
     def explain_loss(self) -> str:
         """Return advice for the operator if the machine has lost the advertised address, or else ""."""
         address = self._config.advertise
-        if not self._was_local or find_link(address) is not None:
+        if not self._was_local or find_interface(address) is not None:
             return ""
         if self._config.is_address_automatic and self._is_expired(read_machine_s()):
             advice = f"Check its clock: {_EXPIRED}"
@@ -95,5 +95,5 @@ class AddressChange:
                 not ip_address(node.facts.address).is_loopback for node in state.nodes.values()
             )
         else:
-            is_replaced = found == self._original or find_link(current) is None
+            is_replaced = found == self._original or find_interface(current) is None
         return found if is_replaced else None

@@ -13,11 +13,11 @@ from hivemind.observability import service_manager
 from hivemind.orchestrator.address_watch import AddressWatch
 from runtime.addresses.holder import AddressHolder, Proxy
 from runtime.addresses.remains import find_folder
-from runtime.supervision.containment import contained
-from runtime.supervision.supervisor import Part
+from runtime.supervision.containment import catch_and_report
+from runtime.supervision.supervisor import Component
 
 
-class AddressParts:
+class AddressComponents:
     def __init__(self, core: NodeCore, proxy: Proxy, caught_up: Callable[[], Awaitable[None]]) -> None:
         self._core = core
 
@@ -30,8 +30,8 @@ class AddressParts:
         self.holder = AddressHolder(core.nodes, core.fsm, folder, proxy, catch_up)
         self._watch = AddressWatch(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
 
-    def list_parts(self) -> list[Part]:
-        return [Part("addresses", self.holder.run), Part("address-alerts", self._watch.run)]
+    def list_components(self) -> list[Component]:
+        return [Component("addresses", self.holder.run), Component("address-alerts", self._watch.run)]
 
     async def prepare_stop(self) -> None:
         """Hand the floating addresses over to other nodes if the machine is shutting down.
@@ -40,7 +40,7 @@ class AddressParts:
         """
         if not self.holder.takes_part:
             return
-        with contained("floating addresses"):
+        with catch_and_report("floating addresses"):
             if await service_manager.is_machine_stopping():
                 await self.holder.hand_over()
             else:

@@ -22,14 +22,14 @@ from hivemind.exports.gateway import Exports
 from hivemind.exports.tracer import RequestTracer
 from hivemind.lifecycle import founding
 from hivemind.manual.site import site
-from hivemind.node.cluster_parts import ClusterParts
-from hivemind.node.container_parts import ContainerParts
+from hivemind.node.cluster_parts import ClusterComponents
+from hivemind.node.container_parts import ContainerComponents
 from hivemind.node.core import NodeCore
-from hivemind.node.image_parts import ImageParts
-from hivemind.node.key_parts import KeyParts
+from hivemind.node.image_parts import ImageComponents
+from hivemind.node.key_parts import KeyComponents
 from hivemind.node.repository_inspection import inspect_checkout, list_branches
 from hivemind.observability import metrics
-from hivemind.orchestrator.dry_run import explain_homeless
+from hivemind.orchestrator.dry_run import explain_unreschedulable
 from hivemind.orchestrator.restore_forecast import foresee_restore
 from membership import Membership
 from runtime.user_urls import UserUrls
@@ -39,10 +39,10 @@ def make_api_deps(
     core: NodeCore,
     membership: Membership,
     *,
-    cluster: ClusterParts,
-    keys: KeyParts,
-    containers: ContainerParts,
-    images: ImageParts,
+    cluster: ClusterComponents,
+    keys: KeyComponents,
+    containers: ContainerComponents,
+    images: ImageComponents,
     certificates: Uploads,
     exports: Exports,
     cloud: CloudProviders,
@@ -83,13 +83,13 @@ def make_api_deps(
         rotate_member_key=keys.member_key_rotation.rotate,
         token_key=token_keys.current,
         previous_token_key=token_keys.previous,
-        fingerprint_key=token_keys.of_fingerprints,
+        fingerprint_key=token_keys.get_fingerprint_key,
         run_key=run_key,
         seal=keys.member_keys.seal,
         unseal=keys.member_keys.unseal,
         join_token=join_token,
         render_metrics=figures.render,
-        explain_homeless=explain_homeless,
+        explain_homeless=explain_unreschedulable,
         foresee_restore=foresee_restore,
         plan_deploy=Planner(core.fsm, membership),
         resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.fsm.state, now_s=trio.current_time),

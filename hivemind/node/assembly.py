@@ -14,14 +14,14 @@ from consensus.replica.proposer import ClusterProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.cluster import forwarding, gossip_meta
 from hivemind.cluster.addresses import AddressBook
-from hivemind.cluster.forwarding import Forwarding
+from hivemind.cluster.forwarding import ProposalForwarder
 from hivemind.cluster.gossip_exchange import GossipExchange
 from hivemind.cluster.gossip_meta import GossipMeta, Intent
 from hivemind.cluster.known_peers import KnownPeer
 from hivemind.cluster.leader_calls import RELAY_SERVICE, LeaderCalls
 from hivemind.config import DaemonConfig
-from hivemind.credentials.identity_keeper import IdentityKeeper
-from hivemind.lifecycle.listening import listening
+from hivemind.credentials.identity_keeper import IdentityStore
+from hivemind.lifecycle.listening import explain_bind_errors
 from hivemind.node.core import NodeCore
 from hivemind.node.crashes import Crashes
 from hivemind.node.restart import Restart
@@ -70,7 +70,7 @@ def make_core(
     raft.may_relay = lambda: fsm.state.feature_level >= PARTIAL_PARTITIONS
     leader_calls = LeaderCalls(raft, channel)
     channel.serve(RELAY_SERVICE, leader_calls.serve_relay)
-    to_leader = Forwarding(raft, leader_calls)
+    to_leader = ProposalForwarder(raft, leader_calls)
     channel.serve(forwarding.SERVICE, to_leader.serve)
     channel.serve(forwarding.BATCH_SERVICE, to_leader.serve_batch)
     channel.listen(raft)
@@ -78,7 +78,7 @@ def make_core(
     return NodeCore(
         config=config,
         identity=identity,
-        identity_keeper=IdentityKeeper(identity, config.data_dir),
+        identity_keeper=IdentityStore(identity, config.data_dir),
         facts=facts,
         gather_facts=gather_facts,
         boot_id=boot_id,
@@ -116,14 +116,14 @@ async def open_gossip(core: NodeCore) -> AsyncIterator[Membership]:
     config = core.config
     folder = config.data_dir / "membership"
     folder.mkdir(mode=0o700, exist_ok=True)
-    with listening("gossip, --peer-port", config.bind, config.peer_port):
+    with explain_bind_errors("gossip, --peer-port", config.bind, config.peer_port):
         transport = await UdpTransport.bind((config.bind, config.peer_port))
     async with transport as packets:
         yield Membership(
             PRESETS[config.preset](),
             name=core.node_id,
             address=(config.advertise, config.peer_port),
-            meta=meta_of(core, Intent.NONE),
+            meta=encode_gossip_meta(core, Intent.NONE),
             keyring=Keyring.deserialise(core.identity.keyring),
             packets=packets,
             exchange=GossipExchange(core.channel),
@@ -133,7 +133,7 @@ async def open_gossip(core: NodeCore) -> AsyncIterator[Membership]:
         )
 
 
-def meta_of(core: NodeCore, intent: Intent) -> bytes:
+def encode_gossip_meta(core: NodeCore, intent: Intent) -> bytes:
     """Return the encoded metadata that this daemon publishes about itself through gossip."""
     return gossip_meta.pack(
         GossipMeta(boot_id=core.boot_id, intent=intent, api_port=core.config.api_port, version=core.facts.version)

@@ -8,12 +8,12 @@ from consensus import clock
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.versions import version_id
 from consensus.queries.namespaces import map_namespaces
-from consensus.replica.challenges import Challenges
+from consensus.replica.challenges import AcmeChallenges
 from consensus.replica.state_machine import StateMachine
 from consensus.store.names import find_or_make_key
-from hivemind.certificates.accounts import Sources
-from hivemind.certificates.obtaining import CertificateKeeper
-from hivemind.certificates.pace import FAST
+from hivemind.certificates.accounts import CredentialSources
+from hivemind.certificates.obtaining import CertificateController
+from hivemind.certificates.pace import FAST_TIMING
 from hivemind.certificates.ready_nodes import answering
 from hivemind.certificates.responder import ChallengeResponder
 from hivemind.certificates.store import ServedCertificates
@@ -25,11 +25,11 @@ from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
 from hivemind.peer.ca import ClusterCA
 from runtime.peers.errors import CertificateInvalid
-from runtime.registry.door import loopback_for
-from runtime.supervision.supervisor import Part
+from runtime.registry.door import choose_loopback_address
+from runtime.supervision.supervisor import Component
 
 
-class CertificateParts:
+class CertificateComponents:
     """Builds the certificate components of a node.
 
     This node's proxy uses `served`, and the API uses `uploads`. `answers_at` is a URL that responds to ACME challenges.
@@ -43,28 +43,28 @@ class CertificateParts:
         self._responder = (
             None
             if core.config.tls_client_ca is None
-            else ChallengeResponder(Challenges(core.fsm), loopback_for(core.config.bind))
+            else ChallengeResponder(AcmeChallenges(core.fsm), choose_loopback_address(core.config.bind))
         )
         self.answers_at = core.config.own_url if self._responder is None else self._responder.url
-        self._keeper = CertificateKeeper(
+        self._keeper = CertificateController(
             core.fsm,
             core.leader_proposer,
             LeaderRaft(core.raft),
             keys,
-            Sources(
+            CredentialSources(
                 secret=secrets.named,
-                config_file=partial(_config_file, core.fsm),
-                ca=partial(_ca, core.fsm, member_keys),
+                config_file=partial(_read_config_file, core.fsm),
+                ca=partial(_unseal_ca, core.fsm, member_keys),
             ),
             rng=core.rng,
             now_s=clock.now_s,
-            pace=FAST if core.config.preset == "local" else None,
+            pace=FAST_TIMING if core.config.preset == "local" else None,
             answering=answering(lambda: core.fsm.state),
         )
 
-    def list_parts(self) -> list[Part]:
-        answering = [] if self._responder is None else [Part("acme-responder", self._responder.run)]
-        return [Part("certificates", self._keeper.run), *answering]
+    def list_components(self) -> list[Component]:
+        answering = [] if self._responder is None else [Component("acme-responder", self._responder.run)]
+        return [Component("certificates", self._keeper.run), *answering]
 
     def close(self) -> None:
         """Close the ACME responder's port. Call this after all components have stopped."""
@@ -72,7 +72,7 @@ class CertificateParts:
             self._responder.close()
 
 
-def _config_file(fsm: StateMachine, reference: str) -> bytes:
+def _read_config_file(fsm: StateMachine, reference: str) -> bytes:
     """Return the current content of a config file. Raises `LookupError` if the file does not exist."""
     state, (namespace, name) = fsm.state, split(reference)
     row = state.config_files.get(find_or_make_key(map_namespaces(state, "config_files"), namespace or DEFAULT, name))
@@ -81,7 +81,7 @@ def _config_file(fsm: StateMachine, reference: str) -> bytes:
     return state.config_versions[version_id(row.name, row.version)].content
 
 
-def _ca(fsm: StateMachine, member_keys: MemberKeys) -> ClusterCA:
+def _unseal_ca(fsm: StateMachine, member_keys: MemberKeys) -> ClusterCA:
     """Return the cluster's CA with its key decrypted. Raises `CertificateInvalid` if it is unavailable."""
     cluster = fsm.state.cluster
     if cluster is None:

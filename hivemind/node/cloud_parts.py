@@ -14,12 +14,12 @@ from consensus import clock
 from consensus.log.errors import ConsensusError
 from consensus.model.cluster import Cluster
 from consensus.queries.machine_order import derive_token_secret
-from hivemind.cloud.addresses.keeper import AddressKeeper
-from hivemind.cloud.addresses.links import REPORT, AddressLinks
+from hivemind.cloud.addresses.keeper import AddressController
+from hivemind.cloud.addresses.links import REPORT, LocalAddresses
 from hivemind.cloud.drivers import Drivers
 from hivemind.cloud.gateway import CloudProviders
 from hivemind.cloud.machines import CloudMachines
-from hivemind.cloud.pools.keeper import NodePools
+from hivemind.cloud.pools.keeper import NodePoolController
 from hivemind.cluster.orchestrator_deps import LeaderRaft, cpu_use_of
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.token_keys import TokenKeys
@@ -29,7 +29,7 @@ from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
 from membership import Membership
 from runtime.peers.errors import PeerError, TrustError
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 from runtime.user_urls import UserUrls
 
 log = structlog.get_logger()
@@ -37,7 +37,7 @@ METADATA_URL = "http://169.254.169.254"
 """URL of the instance metadata service, which is the same on AWS, Azure and Google Cloud."""
 
 
-class CloudParts:
+class CloudComponents:
     """Builds the cloud components of a node. The API queries cloud providers through `providers`.
 
     Args:
@@ -61,7 +61,7 @@ class CloudParts:
             """Return a join token for a new machine, including the CA fingerprint that identifies the cluster."""
             try:
                 own = str(await trio.to_thread.run_sync(join_token, cluster(), member_keys.all))
-                secret = derive_token_secret(keys.of_fingerprints(), operation)
+                secret = derive_token_secret(keys.get_fingerprint_key(), operation)
             except (ConsensusError, TrustError, CryptoError) as error:
                 raise CloudAway(f"the leader cannot make a join token: {error}", refused=True) from error
             return f"{own.rpartition('.')[0]}.{secret}"
@@ -92,17 +92,17 @@ class CloudParts:
             rng=core.rng,
             now_s=clock.now_s,
         )
-        self._pools = NodePools(
+        self._pools = NodePoolController(
             core.fsm,
             core.leader_proposer,
             LeaderRaft(core.raft),
             self._drivers.types,
-            key=keys.of_fingerprints,
+            key=keys.get_fingerprint_key,
             scheme=core.config.public_scheme,
             cpu_use=lambda: cpu_use_of(membership),
             now_s=clock.now_s,
         )
-        self._addresses = AddressKeeper(
+        self._addresses = AddressController(
             core.fsm,
             core.leader_proposer,
             LeaderRaft(core.raft),
@@ -112,19 +112,19 @@ class CloudParts:
         )
         record = core.config.data_dir / "cloud-addresses.json"
         bind = core.facts.address if is_on_loopback else core.config.bind
-        self._links = AddressLinks(core.node_id, core.fsm, record, bind, caught_up)
+        self._links = LocalAddresses(core.node_id, core.fsm, record, bind, caught_up)
         core.nodes.serve(REPORT, self._links.report)
         self.providers = CloudProviders(
             core.nodes, core.fsm, self._drivers, leader=lambda: core.raft.leader_id, check_address=self._addresses.check
         )
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         return [
-            Part("cloud-prices", self._drivers.run),
-            Part("cloud-machines", self._machines.run, outbound=True),
-            Part("node-pools", self._pools.run, outbound=True),
-            Part("cloud-addresses", self._addresses.run, outbound=True),
-            Part("cloud-address-links", self._links.run),
+            Component("cloud-prices", self._drivers.run),
+            Component("cloud-machines", self._machines.run, outbound=True),
+            Component("node-pools", self._pools.run, outbound=True),
+            Component("cloud-addresses", self._addresses.run, outbound=True),
+            Component("cloud-address-links", self._links.run),
         ]
 
     async def aclose(self) -> None:

@@ -12,13 +12,13 @@ from consensus.commands import StartNode, TaskReport
 from consensus.log.features import FIELDS_SINCE
 from consensus.store.state import State
 from hivemind.api_server import upkeep
-from hivemind.api_server.upkeep import Upkeep
+from hivemind.api_server.upkeep import ClusterMaintenance
 from hivemind.cluster import last_time, link_watch, orchestrator_deps, state_check, view
 from hivemind.cluster.clock_watch import ClockWatch
 from hivemind.cluster.duplicates import DuplicateGuard
 from hivemind.cluster.future_times import watch_future_times
 from hivemind.cluster.gossip_exchange import serve_exchanges
-from hivemind.cluster.known_peers import PeerKeeper
+from hivemind.cluster.known_peers import KnownPeersWriter
 from hivemind.cluster.link_watch import LinkWatch
 from hivemind.cluster.orchestrator_deps import GossipMembers, Ping
 from hivemind.cluster.quorum_watch import QuorumWatch
@@ -31,11 +31,11 @@ from hivemind.cluster.view import ClusterView
 from hivemind.credentials import password_reset
 from hivemind.lifecycle import leaving
 from hivemind.lifecycle.admitting import Admissions
-from hivemind.lifecycle.leaving import Leaving
+from hivemind.lifecycle.leaving import LeaveHandler
 from hivemind.lifecycle.presence import Presence
-from hivemind.lifecycle.removal import Removal
+from hivemind.lifecycle.removal import RemovalWatcher
 from hivemind.lifecycle.shutdown import Shutdown
-from hivemind.node.address_change import AddressChange
+from hivemind.node.address_change import AddressChangeWatcher
 from hivemind.node.core import NodeCore
 from hivemind.node.crashes import report_crashes
 from hivemind.node.failure_reporter import FailureReporter
@@ -46,10 +46,10 @@ from membership import Membership, MemberState
 from runtime.node.oom_kills import OomKills
 from runtime.supervision.failures import Failures
 from runtime.supervision.problems import Problems
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 
 
-class ClusterParts:
+class ClusterComponents:
     """Builds the cluster membership components, and registers their peer RPC services.
 
     `hand_over` copies this node's images to other nodes before it leaves. `unreported` returns the task statuses that
@@ -66,7 +66,7 @@ class ClusterParts:
     ) -> None:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
         core.addresses.use_members(membership.members)
-        self.known_peers = PeerKeeper(config.data_dir, fsm, core.addresses.known_peers)
+        self.known_peers = KnownPeersWriter(config.data_dir, fsm, core.addresses.known_peers)
         self._seed_search = SeedSearch(
             core.identity,
             config.join,
@@ -79,7 +79,7 @@ class ClusterParts:
         self.state_check = _state_check(core, membership)
         core.raft.image_failed = self.state_check.report_damage
         self.members = GossipMembers(membership)
-        self._address = AddressChange(
+        self._address = AddressChangeWatcher(
             config,
             fsm,
             core.restart.original_address,
@@ -97,7 +97,7 @@ class ClusterParts:
             core.leader_calls,
             self.quorum,
             unfit=lambda: self.state_check.unfit,
-            failing_parts=lambda: self.failure_reporter.list_parts(),
+            failing_parts=lambda: self.failure_reporter.list_components(),
         )
         self._duplicates = DuplicateGuard(
             core.boot_id,
@@ -114,8 +114,8 @@ class ClusterParts:
         )
         self.problems = Problems()
         self._problem_reporter = ProblemReporter(node_id, fsm, core.proposer, self.problems, self.view.caught_up)
-        self.leaving = Leaving(node_id, fsm, core.proposer, core.raft, membership, hand_over=hand_over)
-        self.removal = Removal(fsm, self.view, self.leaving, channel.removal_notices)
+        self.leaving = LeaveHandler(node_id, fsm, core.proposer, core.raft, membership, hand_over=hand_over)
+        self.removal = RemovalWatcher(fsm, self.view, self.leaving, channel.removal_notices)
         self.presence = Presence(
             node_id,
             core.boot_id,
@@ -133,9 +133,9 @@ class ClusterParts:
             is_final=service_manager.is_stopping_for_good,
         )
         self.ping = Ping(channel)
-        self.upkeep = Upkeep(core.raft, channel, folder=config.data_dir)
-        self.clocks = ClockWatch(node_id, CLOCK, channel, fsm, core.proposer, partial(_list_peers, core))
-        self._keep_time = partial(last_time.keep, config.data_dir, CLOCK)
+        self.upkeep = ClusterMaintenance(core.raft, channel, folder=config.data_dir)
+        self.clocks = ClockWatch(node_id, CLOCK, channel, fsm, core.proposer, partial(_list_clock_peers, core))
+        self._keep_time = partial(last_time.save_periodically, config.data_dir, CLOCK)
         self._correct_times = partial(watch_future_times, CLOCK, fsm, core.leader_proposer, lambda: core.raft.is_leader)
         self._report_reversions = partial(report_reversions, core.raft, fsm, core.proposer)
         self._report_crashes = partial(report_crashes, node_id, core.crashes, fsm, core.proposer, self.view.caught_up)
@@ -182,26 +182,26 @@ class ClusterParts:
         channel.serve(state_check.WRONG_STATE_SERVICE, self.state_check.serve_wrong_state)
         channel.serve_stream(state_check.STATE_SERVICE, self.state_check.serve_state)
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         return [
-            Part("failure-reports", self.failure_reporter.run, optional=False),
-            Part("problem-reports", self._problem_reporter.run, optional=False),
-            Part("state-check", self.state_check.run, optional=False),
-            Part("leader-calls", self._leader_calls.run, optional=False),
-            Part("members", self.members.run, optional=False),
-            Part("seed-search", self._seed_search.run, optional=False),
-            Part("duplicates", self._duplicates.run, optional=False),
-            Part("clocks", self.clocks.run, optional=False),
-            Part("quorum-watch", self.quorum.run, optional=False),
-            Part("address-change", self._address.run, optional=False),
-            Part("udp-watch", self._watch_udp),
-            Part("link-watch", self._link_watch.run),
-            Part("slow-disk-watch", self._slow_disk_watch.run),
-            Part("last-time", self._keep_time, optional=False),
-            Part("future-times", self._correct_times),
-            Part("reversions", self._report_reversions),
-            Part("crash-reports", self._report_crashes, optional=False),
-            Part("memory-watch", self._memory_watch.run),
+            Component("failure-reports", self.failure_reporter.run, optional=False),
+            Component("problem-reports", self._problem_reporter.run, optional=False),
+            Component("state-check", self.state_check.run, optional=False),
+            Component("leader-calls", self._leader_calls.run, optional=False),
+            Component("members", self.members.run, optional=False),
+            Component("seed-search", self._seed_search.run, optional=False),
+            Component("duplicates", self._duplicates.run, optional=False),
+            Component("clocks", self.clocks.run, optional=False),
+            Component("quorum-watch", self.quorum.run, optional=False),
+            Component("address-change", self._address.run, optional=False),
+            Component("udp-watch", self._watch_udp),
+            Component("link-watch", self._link_watch.run),
+            Component("slow-disk-watch", self._slow_disk_watch.run),
+            Component("last-time", self._keep_time, optional=False),
+            Component("future-times", self._correct_times),
+            Component("reversions", self._report_reversions),
+            Component("crash-reports", self._report_crashes, optional=False),
+            Component("memory-watch", self._memory_watch.run),
         ]
 
 
@@ -209,7 +209,7 @@ def _is_alive(membership: Membership, node_id: str) -> bool:
     return (member := membership.members.get(node_id)) is not None and member.state is MemberState.ALIVE
 
 
-def _list_peers(core: NodeCore) -> list[str]:
+def _list_clock_peers(core: NodeCore) -> list[str]:
     """Return the nodes to compare clocks with, in order of preference."""
     leader = [core.raft.leader_id] if core.raft.leader_id else []
     # Three or more voters are enough to form a majority of clocks.

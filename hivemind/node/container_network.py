@@ -22,7 +22,7 @@ from runtime.network.overlay.driver import Overlay
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.prober import Prober
 from runtime.node.reporter import NodeReporter
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 
 log = structlog.get_logger()
 
@@ -54,15 +54,15 @@ class ContainerNetwork:
         self._packet_rules = packet_rules
         self._data_dir = data_dir
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         """Return the network components. Containers can be attached once these have started."""
         return [
-            Part("dead-nodes", self._dead.run),
-            Part("dns", partial(self._names.run, self._overlay)),
-            Part("overlay", self._overlay.run),
-            Part("overlay-reports", self._reporter.run),
-            Part("overlay-probes", partial(self._prober.run, self._overlay)),
-            Part("packet-rules", self._packet_rules.run),
+            Component("dead-nodes", self._dead.run),
+            Component("dns", partial(self._names.run, self._overlay)),
+            Component("overlay", self._overlay.run),
+            Component("overlay-reports", self._reporter.run),
+            Component("overlay-probes", partial(self._prober.run, self._overlay)),
+            Component("packet-rules", self._packet_rules.run),
         ]
 
     async def admit(self, task_id: str) -> None:
@@ -94,7 +94,7 @@ class ProbeTargets:
         self._fsm = fsm
         self._membership = membership
 
-    def must_answer(self, node_id: str) -> bool:
+    def must_respond(self, node_id: str) -> bool:
         """Return whether the node is ready, is on the overlay network, and has a live daemon."""
         node, member = self._fsm.state.nodes.get(node_id), self._membership.members.get(node_id)
         ready = node is not None and node.status is NodeStatus.READY and node.overlay is not None

@@ -11,18 +11,18 @@ from consensus.replica.state_machine import StateMachine
 from hivemind.node.core import NodeCore
 from hivemind.node.data_values import DataValues
 from hivemind.node.export_parts import Tracing
-from hivemind.node.fence_parts import make_fence_keeper
-from hivemind.node.image_parts import ImageParts
-from hivemind.node.key_parts import KeyParts
+from hivemind.node.fence_parts import make_fence_controller
+from hivemind.node.image_parts import ImageComponents
+from hivemind.node.key_parts import KeyComponents
 from hivemind.node.mirror_watch import MirrorWatch
-from hivemind.node.network_parts import NetworkParts
-from hivemind.node.proxy_parts import ProxyParts
-from hivemind.node.target_watch import TargetWatch
+from hivemind.node.network_parts import NetworkComponents
+from hivemind.node.proxy_parts import ProxyComponents
+from hivemind.node.target_watch import BackupTargetWatch
 from hivemind.node.volume_watch import VolumeWatch
 from membership import Membership
 from runtime.adoption.node import NodeAdoptions
-from runtime.adoption.returns import ReturnWatch
-from runtime.adoption.survey import ProjectSurveyor
+from runtime.adoption.returns import ProjectRestartWatch
+from runtime.adoption.survey import ProjectInspector
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from runtime.backups.capture.node import NodeCaptures
@@ -34,21 +34,21 @@ from runtime.backups.restore.checks import CHECK_DATABASE, check_database
 from runtime.backups.restore.fetch import Fetcher
 from runtime.backups.restore.node import NodeRestores
 from runtime.data_mounts.delivery import DataDelivery
-from runtime.data_mounts.memory_folder import folder_of_node
-from runtime.databases.helpers import Helpers
+from runtime.data_mounts.memory_folder import node_memory_folder
+from runtime.databases.helpers import HelperContainers
 from runtime.databases.node import NodeDatabases
 from runtime.databases.repository_archive import open_archive
-from runtime.databases.watch import WatchDeps
+from runtime.databases.watch import SupervisorDeps
 from runtime.engine.cgroups import Cgroups
 from runtime.gateway.client import ContainerGateway
 from runtime.gateway.local import LAYER_DATA, NodeContainers
 from runtime.history.sampler import READ_USAGE, UsageSampler
-from runtime.logs.kept_logs import KeptLogs
+from runtime.logs.kept_logs import RetainedLogs
 from runtime.network.overlay.attachment import admit_all, default_network
 from runtime.node.conditions import NodeConditions
-from runtime.node.former_nodes import FormerNodes
-from runtime.node.vitals import VitalsSampler
-from runtime.supervision.supervisor import Part
+from runtime.node.former_nodes import FormerNodeCleaner
+from runtime.node.vitals import ResourceSampler
+from runtime.supervision.supervisor import Component
 from runtime.user_urls import UserUrls
 from runtime.volumes.backups.dump_restores import DumpRestores
 from runtime.volumes.backups.dumps import DumpCommands
@@ -70,7 +70,7 @@ from runtime.volumes.pool_moves import PoolMoves
 from runtime.volumes.space import VolumeSpace
 
 
-class ContainerParts:
+class ContainerComponents:
     """Builds the container, volume and backup components of a node.
 
     `gateway` and `volumes` give access to the containers and volumes of all nodes. `local` covers only this node's
@@ -83,21 +83,23 @@ class ContainerParts:
         membership: Membership,
         caught_up: Callable[[], Awaitable[None]],
         *,
-        keys: KeyParts,
-        network: NetworkParts,
-        images: ImageParts,
-        proxy: ProxyParts,
+        keys: KeyComponents,
+        network: NetworkComponents,
+        images: ImageComponents,
+        proxy: ProxyComponents,
         tracing: Tracing,
         conditions: NodeConditions,
         urls: UserUrls,
         agent_config: AgentConfig,
     ) -> None:
         config, node_id, fsm, overlay = core.config, core.node_id, core.fsm, network.overlay
-        self.kept_logs = kept_logs = KeptLogs(config.data_dir / "kept-logs", namespace_of=partial(_namespace_of, fsm))
+        self.kept_logs = kept_logs = RetainedLogs(
+            config.data_dir / "kept-logs", namespace_of=partial(_namespace_of, fsm)
+        )
         self.data_delivery = DataDelivery(
             fsm,
             core.engine,
-            folder_of_node(core.identity.cluster_id, node_id),
+            node_memory_folder(core.identity.cluster_id, node_id),
             DataValues(fsm, keys.secret_values),
             remote=not core.engine_is_local,
         )
@@ -110,14 +112,14 @@ class ContainerParts:
         )
 
         def note_status(task_id: str, status: TaskStatus) -> None:
-            network.packet_rules.note_report()
+            network.packet_rules.on_task_report()
             tracing.containers.note(task_id, status)
 
         async def drain(task_id: str) -> None:
             await proxy.drain.wait(task_id)
             await network.packet_rules.delete_closed_connections(task_id)
 
-        self.fences = make_fence_keeper(core, caught_up, lambda: self.mirrors.measure_lags())
+        self.fences = make_fence_controller(core, caught_up, lambda: self.mirrors.measure_lags())
         self.folders = folders = FolderStore(images.content, lambda: fsm.state, config.data_dir / "folder-syncs")
         self.folder_copies = FolderCopies(core.engine, folders, cluster_id=core.identity.cluster_id, node_id=node_id)
         self.agent = Agent(
@@ -143,8 +145,8 @@ class ContainerParts:
             fences=self.fences,
             provide_folder=self.folder_copies.provide,
         )
-        self.former_nodes = FormerNodes(node_id, core.identity.cluster_id, fsm, core.engine, caught_up)
-        self.vitals = VitalsSampler(
+        self.former_nodes = FormerNodeCleaner(node_id, core.identity.cluster_id, fsm, core.engine, caught_up)
+        self.vitals = ResourceSampler(
             config.data_dir,
             containers=lambda: self.agent.container_count,
             publish=membership.set_vitals,
@@ -175,7 +177,7 @@ class ContainerParts:
             proposer=core.proposer,
             caught_up=caught_up,
         )
-        ProjectSurveyor(core.engine, is_local=core.engine_is_local).serve(core.nodes)
+        ProjectInspector(core.engine, is_local=core.engine_is_local).serve(core.nodes)
         self._adoptions = NodeAdoptions(
             node_id,
             fsm=fsm,
@@ -187,7 +189,7 @@ class ContainerParts:
             report_ports=network.port_reporter.refresh,
             caught_up=caught_up,
         )
-        self._returns = ReturnWatch(node_id, fsm, core.proposer, core.engine, caught_up)
+        self._returns = ProjectRestartWatch(node_id, fsm, core.proposer, core.engine, caught_up)
         dump_commands = DumpCommands(node_id, core.engine, lambda: fsm.state)
         # Prefer the cgroup limit: a machine that is itself a container reports its host's memory.
         slots = count_slots(Cgroups().read_limit("memory", "") or core.facts.memory_bytes)
@@ -232,7 +234,7 @@ class ContainerParts:
         )
         core.nodes.serve(CHECK_DATABASE, partial(check_database, capture_deps.dumps))
         self._captures = NodeCaptures(fsm, core.nodes, capture_deps)
-        self._target_watch = TargetWatch(node_id, fsm, core.proposer, backups, caught_up)
+        self._target_watch = BackupTargetWatch(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
         self.mirrors: NodeMirrors = NodeMirrors(
             fsm=fsm,
@@ -256,7 +258,7 @@ class ContainerParts:
             data=volume_data,
             caught_up=caught_up,
         )
-        database_deps = WatchDeps(
+        database_deps = SupervisorDeps(
             fsm=fsm,
             proposer=core.proposer,
             nodes=core.nodes,
@@ -266,7 +268,7 @@ class ContainerParts:
             is_unfenced=OverrideFile(config.data_dir).taken.exists,
             locate_volume=volume_data.locate,
         )
-        helpers = Helpers(core.engine, images.pulls, core.identity.cluster_id, node_id)
+        helpers = HelperContainers(core.engine, images.pulls, core.identity.cluster_id, node_id)
         self.databases: NodeDatabases = NodeDatabases(
             database_deps,
             helpers,
@@ -284,30 +286,30 @@ class ContainerParts:
         space = VolumeSpace(core.engine, core.identity.cluster_id, node_id, self.pool)
         self.volume_watch = VolumeWatch(node_id, fsm, core.proposer, space, caught_up) if core.engine_is_local else None
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         """Return all of these components except the agent."""
         return [
-            Part("storage-pool", self.pool.run),
-            Part("pool-health", self.mirrors.health.run),
-            Part("pool-reports", self.pool_reporter.run),
-            Part("former-nodes", self.former_nodes.run),
-            Part("vitals", self.vitals.run),
-            Part("pool-moves", self.pool_moves.run),
-            Part("adoptions", self._adoptions.run),
-            Part("adopted-projects", self._returns.run),
-            Part("folder-copies", self.folder_copies.run),
-            Part("backups", self.backup_runner.run),
-            Part("backup-targets", self._target_watch.run, outbound=True),
-            Part("captures", self._captures.run, outbound=True),
-            Part("kept-files", self._kept_files.run),
-            Part("volume-copies", self.mirrors.run),
-            Part("databases", self.databases.run),
-            Part("copy-watch", self.copy_watch.run),
-            Part("dump-restores", self.dump_restores.run),
-            Part("restore-data", self._restores.run),
-            Part("usage-history", self.usage.run),
-            Part("kept-logs", self.kept_logs.run),
-            *([] if self.volume_watch is None else [Part("volume-watch", self.volume_watch.run)]),
+            Component("storage-pool", self.pool.run),
+            Component("pool-health", self.mirrors.health.run),
+            Component("pool-reports", self.pool_reporter.run),
+            Component("former-nodes", self.former_nodes.run),
+            Component("vitals", self.vitals.run),
+            Component("pool-moves", self.pool_moves.run),
+            Component("adoptions", self._adoptions.run),
+            Component("adopted-projects", self._returns.run),
+            Component("folder-copies", self.folder_copies.run),
+            Component("backups", self.backup_runner.run),
+            Component("backup-targets", self._target_watch.run, outbound=True),
+            Component("captures", self._captures.run, outbound=True),
+            Component("kept-files", self._kept_files.run),
+            Component("volume-copies", self.mirrors.run),
+            Component("databases", self.databases.run),
+            Component("copy-watch", self.copy_watch.run),
+            Component("dump-restores", self.dump_restores.run),
+            Component("restore-data", self._restores.run),
+            Component("usage-history", self.usage.run),
+            Component("kept-logs", self.kept_logs.run),
+            *([] if self.volume_watch is None else [Component("volume-watch", self.volume_watch.run)]),
         ]
 
 

@@ -15,7 +15,7 @@ from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.addresses import AddressBook
 from hivemind.cluster.leader_calls import LeaderCalls
 from hivemind.config import DaemonConfig
-from hivemind.credentials.identity_keeper import IdentityKeeper
+from hivemind.credentials.identity_keeper import IdentityStore
 from hivemind.node.crashes import Crashes
 from hivemind.node.restart import Restart
 from hivemind.observability.loop_lag import LoopLag
@@ -41,7 +41,7 @@ class NodeCore(Struct, frozen=True, kw_only=True):
 
     config: DaemonConfig
     identity: Identity
-    identity_keeper: IdentityKeeper
+    identity_keeper: IdentityStore
     facts: NodeFacts
     gather_facts: Callable[[EngineInfo], NodeFacts]
     boot_id: str

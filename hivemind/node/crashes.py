@@ -16,7 +16,7 @@ import trio
 from consensus import clock, durable
 from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -24,7 +24,7 @@ from consensus.replica.state_machine import StateMachine
 log = structlog.get_logger()
 
 FILE = "crashes.json"
-REMEMBERED_S = 6 * 3600.0
+CRASH_RETENTION_S = 6 * 3600.0
 """How long crashes are remembered.
 
 This exceeds the maximum retry backoff for work that crashes interrupt, because the backoff would otherwise reset.
@@ -33,7 +33,7 @@ LOOP_CRASHES, LOOP_S = 3, 3600.0
 """A crash loop is this many crashes within this many seconds."""
 STABLE_S = 300.0
 """The uptime after which a crash loop counts as over."""
-_MOST_CRASHES = 100
+_MAX_CRASHES = 100
 _RETRY_S = 2.0
 _KIND = AlertKind.DAEMON_RESTARTING
 
@@ -46,7 +46,7 @@ def record_start(data_dir: Path, now_s: float) -> list[float]:
     path, times_s = data_dir / FILE, list[float]()
     try:
         earlier_s = msgspec.json.decode(path.read_bytes() or b"[]", type=list[float])
-        times_s = [*(at_s for at_s in earlier_s if abs(now_s - at_s) < REMEMBERED_S), now_s][-_MOST_CRASHES:]
+        times_s = [*(at_s for at_s in earlier_s if abs(now_s - at_s) < CRASH_RETENTION_S), now_s][-_MAX_CRASHES:]
     except FileNotFoundError:
         pass
     except (OSError, msgspec.DecodeError) as error:
@@ -99,7 +99,7 @@ async def report_crashes(
                 " `journalctl -k` whether it was killed for lack of memory"
             )
             problem = Problem(Severity.CRITICAL, f"node/{node_id}", message)
-        if commands := list(match_alert(state, _KIND, node_id, problem, clock.now_s())):
+        if commands := list(reconcile_alert(state, _KIND, node_id, problem, clock.now_s())):
             await try_commands(proposer, commands)
         elif not loop:
             return

@@ -1,7 +1,7 @@
 """Runs a node: starts its components in order, and stops them on request or after leaving the cluster.
 
 Only an error in the Raft log, the peer channel or gossip terminates the daemon. Everything else runs as a supervised
-component (`Part`).
+component (`Component`).
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ from hivemind.cluster import last_time
 from hivemind.cluster.gossip_meta import Intent
 from hivemind.lifecycle import clones, first_steps, leaving
 from hivemind.lifecycle.errors import StartupError
-from hivemind.lifecycle.first_steps import FirstSteps, StartAsFounder, StartAsLearner, StartFromBackup
-from hivemind.lifecycle.listening import listening
+from hivemind.lifecycle.first_steps import PostJoinSteps, StartAsFounder, StartAsLearner, StartFromBackup
+from hivemind.lifecycle.listening import explain_bind_errors
 from hivemind.node import heap
-from hivemind.node.assembly import meta_of, open_gossip
+from hivemind.node.assembly import encode_gossip_meta, open_gossip
 from hivemind.node.core import NodeCore
 from hivemind.node.data_dir import forget_cluster
-from hivemind.node.parts import Parts
+from hivemind.node.parts import Components
 from hivemind.observability import service_manager
-from hivemind.recovery.repairs import explain_way_out
+from hivemind.recovery.repairs import explain_failed_entry
 from runtime import labels
-from runtime.supervision.containment import contained, current_part
+from runtime.supervision.containment import catch_and_report, current_component
 from runtime.supervision.problems import current_problems
-from runtime.supervision.supervisor import Part, Supervisor
+from runtime.supervision.supervisor import Component, Supervisor
 from runtime.waiting import wait_first
 
 log = structlog.get_logger()
@@ -47,7 +47,7 @@ class Daemon:
         steps: the setup that remains after a bootstrap, join or restore. None on all later starts.
     """
 
-    def __init__(self, core: NodeCore, steps: FirstSteps | None) -> None:
+    def __init__(self, core: NodeCore, steps: PostJoinSteps | None) -> None:
         self.core = core
         self._steps = steps
         self._serving = trio.Event()
@@ -62,12 +62,12 @@ class Daemon:
             StartupError, StorageError, OSError: the node cannot start or cannot continue.
         """
         async with open_gossip(self.core) as membership:
-            parts = Parts(self.core, membership)
+            parts = Components(self.core, membership)
             # Failure reporting for work that runs outside any component, such as responses to other nodes.
-            current_part.set(parts.cluster.failures.open_part("daemon"))
+            current_component.set(parts.cluster.failures.open_component("daemon"))
             current_problems.set(parts.cluster.problems)
             # Like everything else that blocks the event loop for long, do this before the node starts to gossip.
-            heap.exclude_objects()
+            heap.freeze_objects()
             CLOCK.start(self.core.identity.valid_from_s, last_time.load(self.core.config.data_dir))
             try:
                 async with trio.open_nursery() as nursery:
@@ -85,33 +85,35 @@ class Daemon:
             core = self.core
             await trio.to_thread.run_sync(forget_cluster, core.config.data_dir, core.fsm.state, core.node_id)
 
-    async def _start(self, parts: Parts, nursery: trio.Nursery) -> None:
+    async def _start(self, parts: Components, nursery: trio.Nursery) -> None:
         core, config = self.core, self.core.config
         supervisor = Supervisor(nursery, parts.cluster.failures, safe_mode=config.safe_mode)
-        await supervisor.start([Part("known-peers", parts.cluster.known_peers.run, optional=False)])
+        await supervisor.start([Component("known-peers", parts.cluster.known_peers.run, optional=False)])
         await self._start_essentials(parts, nursery)
-        await supervisor.start([*self._list_lifecycle_parts(parts), *map(self._guard_outbound, parts.list_parts())])
+        await supervisor.start(
+            [*self._list_lifecycle_components(parts), *map(self._guard_outbound, parts.list_components())]
+        )
         await supervisor.start(await parts.api.prepare())
         # After a restart, the local state is stale. Wait for it to catch up, but continue with it if there is no
         # leader.
-        with trio.move_on_after(config.leader_wait_s), contained("the key of the secrets"):
+        with trio.move_on_after(config.leader_wait_s), catch_and_report("the key of the secrets"):
             await parts.cluster.view.caught_up()
             # The secrets' key may have changed too. Without the current key, every submitted secret value would seem
             # new.
-            await parts.keys.member_key_rotation.in_step()
-        await supervisor.start([self._make_vital("api", partial(self._serve_api, parts))])
+            await parts.keys.member_key_rotation.sync_member_key()
+        await supervisor.start([self._make_critical("api", partial(self._serve_api, parts))])
         await self._serving.wait()
         prepare_encoding()
         heap.tune_garbage_collector()
-        await supervisor.start([Part("heap", heap.keep_trimming, optional=False)])
+        await supervisor.start([Component("heap", heap.keep_trimming, optional=False)])
         core.loop_lag.begin()
-        await supervisor.start([Part("leaving", partial(self._leave_when_asked, parts), optional=False)])
+        await supervisor.start([Component("leaving", partial(self._leave_when_asked, parts), optional=False)])
         service_manager.started(f"node {core.node_id} runs, its API is at port {config.api_port}")
 
-    async def _start_essentials(self, parts: Parts, nursery: trio.Nursery) -> None:
+    async def _start_essentials(self, parts: Components, nursery: trio.Nursery) -> None:
         """Start the peer channel, gossip and Raft. Their errors terminate the daemon, since membership needs them."""
         config = self.core.config
-        with listening("peer channel, --peer-port", config.bind, config.peer_port):
+        with explain_bind_errors("peer channel, --peer-port", config.bind, config.peer_port):
             await nursery.start(self.core.channel.run)
         await nursery.start(parts.membership.run)
         # Compare clocks before this node can become the leader and prune or sign anything.
@@ -120,7 +122,7 @@ class Daemon:
         nursery.start_soon(self._watch_fault)
         nursery.start_soon(self._watch_refusal)
 
-    def _list_lifecycle_parts(self, parts: Parts) -> list[Part]:
+    def _list_lifecycle_components(self, parts: Components) -> list[Component]:
         first_steps_done = partial(first_steps.done, self.core.config.data_dir)
         announce = partial(
             parts.cluster.presence.announce_start,
@@ -129,16 +131,16 @@ class Daemon:
             self._serving,
             parts.cluster.view.caught_up,
         )
-        meet = partial(parts.cluster.presence.meet_peers, parts.membership, self.core.addresses)
+        meet = partial(parts.cluster.presence.join_gossip, parts.membership, self.core.addresses)
         return [
-            self._make_vital("removal", partial(self._watch_removal, parts)),
-            self._make_vital("clone-check", self._watch_duplicate),
-            Part("child-reaper", self.core.restart.reap_children, optional=False),
-            Part("gossip-join", meet, optional=False),
-            self._make_vital("presence", announce),
+            self._make_critical("removal", partial(self._watch_removal, parts)),
+            self._make_critical("clone-check", self._watch_duplicate),
+            Component("child-reaper", self.core.restart.reap_children, optional=False),
+            Component("gossip-join", meet, optional=False),
+            self._make_critical("presence", announce),
         ]
 
-    def _guard_outbound(self, part: Part) -> Part:
+    def _guard_outbound(self, part: Component) -> Component:
         """Wrap a component that contacts external systems, so that it does not run in a recovery rehearsal.
 
         The wrapper first waits for the cluster state, because only that tells a new node whether it is in a rehearsal.
@@ -152,7 +154,7 @@ class Daemon:
 
         return replace(part, run=run_unless_rehearsal) if part.outbound else part
 
-    def _make_vital(self, name: str, run: Callable[[], Awaitable[None]]) -> Part:
+    def _make_critical(self, name: str, run: Callable[[], Awaitable[None]]) -> Component:
         """Return a component whose `StartupError` terminates the daemon, as when the cluster rejects this node."""
 
         async def run_or_end() -> None:
@@ -162,20 +164,20 @@ class Daemon:
                 self._refusal = error
                 self._refused.set()
 
-        return Part(name, run_or_end, optional=False)
+        return Component(name, run_or_end, optional=False)
 
     async def _watch_refusal(self) -> None:
         await self._refused.wait()
         assert self._refusal is not None
         raise self._refusal
 
-    async def _serve_api(self, parts: Parts) -> None:
+    async def _serve_api(self, parts: Components) -> None:
         """Serve the API. If the port is in use, that terminates the daemon only during startup."""
         config = self.core.config
         if self._serving.is_set():
             await parts.api.run(self._serving.set)
             return
-        with listening("API, --api-port", config.bind, config.api_port):
+        with explain_bind_errors("API, --api-port", config.bind, config.api_port):
             await parts.api.run(self._serving.set)
 
     async def _start_raft(self, nursery: trio.Nursery) -> None:
@@ -185,7 +187,7 @@ class Daemon:
                 case StartAsFounder():
                     raft.found()
                 case StartAsLearner(voters=voters):
-                    raft.learn(voters)
+                    raft.join_as_learner(voters)
                 case StartFromBackup() | None:
                     data_dir = self.core.config.data_dir
                     raise StartupError(
@@ -198,28 +200,28 @@ class Daemon:
         fsm = self.core.fsm
         while fsm.failed_entry is None:
             await fsm.watch.wait_until(lambda: fsm.failed_entry)
-        raise StartupError(explain_way_out(fsm.failed_entry, self.core.config.data_dir))
+        raise StartupError(explain_failed_entry(fsm.failed_entry, self.core.config.data_dir))
 
     async def _watch_duplicate(self) -> None:
         """Terminate the daemon if a peer finds that this node's identity is also running on another machine."""
-        await clones.stay_out(self.core.config.data_dir, await self.core.channel.wait_duplicated())
+        await clones.exit_as_duplicate(self.core.config.data_dir, await self.core.channel.wait_duplicated())
 
-    async def _watch_removal(self, parts: Parts) -> None:
+    async def _watch_removal(self, parts: Components) -> None:
         """Terminate the daemon if this node is removed from the cluster.
 
         The node's containers are removed first, because they would otherwise run alongside their replacements.
         """
-        reason = await parts.cluster.removal.noticed()
+        reason = await parts.cluster.removal.wait_for_removal()
         log.warning("removed_from_the_cluster", node=self.core.node_id)
         parts.containers.agent.dismiss()
         await self._clean_up(parts)
         raise StartupError(reason)
 
-    async def _leave_when_asked(self, parts: Parts) -> None:
+    async def _leave_when_asked(self, parts: Components) -> None:
         await parts.cluster.leaving.run()
         self._left.set()
 
-    async def _stop(self, parts: Parts, *, left: bool) -> None:
+    async def _stop(self, parts: Components, *, left: bool) -> None:
         """Stop accepting requests and finish those in flight. If the node has left, also remove its containers."""
         if not left:
             await parts.addresses.prepare_stop()
@@ -231,13 +233,13 @@ class Daemon:
         if left:
             await self._clean_up(parts)
         else:
-            parts.membership.set_meta(meta_of(self.core, Intent.RESTARTING))
+            parts.membership.set_meta(encode_gossip_meta(self.core, Intent.RESTARTING))
             await parts.cluster.presence.announce_restart()
             await parts.containers.fences.extend(self.core.config.restart_grace_s)
         await parts.api.wait_ended()
         await last_time.save(self.core.config.data_dir, CLOCK)
 
-    async def _clean_up(self, parts: Parts) -> None:
+    async def _clean_up(self, parts: Components) -> None:
         """Remove this node's containers and networks from the machine, giving up after a timeout."""
         await parts.addresses.holder.remove()
         with trio.move_on_after(CLEAN_UP_TIMEOUT_S):

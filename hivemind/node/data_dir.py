@@ -18,7 +18,7 @@ from runtime.volumes.pool import place
 
 log = structlog.get_logger()
 
-_EMPTIED = ("identity", "kept-logs", "membership", "pipeline-logs", "pipelines", "registry")
+_MANAGED_FOLDERS = ("identity", "kept-logs", "membership", "pipeline-logs", "pipelines", "registry")
 """The subdirectories whose contents the daemon eventually deletes."""
 
 
@@ -29,7 +29,7 @@ def refuse_foreign_files(data_dir: Path) -> None:
     """
     if (data_dir / "lock").exists() or (data_dir / identity.FOLDER / identity.FILE).exists():
         return
-    for name in _EMPTIED:
+    for name in _MANAGED_FOLDERS:
         folder = data_dir / name
         # A registry folder may be copied from an earlier data directory, to keep images that exist nowhere else.
         own = {"blobs", "uploads"} if name == "registry" else set()
@@ -43,7 +43,7 @@ def place_pool(data_dir: Path, pool_dir: Path | None) -> None:
     Raises `StartupError` if that would leave an existing pool's data behind.
     """
     try:
-        place.follow_setting(data_dir, pool_dir)
+        place.apply_pool_dir(data_dir, pool_dir)
     except place.PoolElsewhere as error:
         raise StartupError(str(error)) from error
     except OSError as error:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from consensus.model.node import NodeFacts
 from hivemind.config import DaemonConfig
 from hivemind.node import engine_memory
-from hivemind.node.engine_memory import EngineMemory
+from hivemind.node.engine_memory import StoredEngine
 from hivemind.observability import service_manager
 from hivemind.peer.identity import Identity
 from runtime import labels
@@ -49,15 +49,15 @@ class NodeEngine(Struct, frozen=True):
 
     engine: Engine
     info: EngineInfo
-    away: EngineMemory | None = None
+    away: StoredEngine | None = None
 
     @property
     def docker_host(self) -> str:
         """The Docker daemon's address, or "" for the embedded process engine."""
         return self.engine.networks.host if isinstance(self.engine, DockerEngine) else ""
 
-    def memory(self, facts: NodeFacts) -> EngineMemory:
-        return EngineMemory(docker_host=self.docker_host, facts=facts)
+    def memory(self, facts: NodeFacts) -> StoredEngine:
+        return StoredEngine(docker_host=self.docker_host, facts=facts)
 
 
 async def find_engine(config: DaemonConfig) -> NodeEngine:
@@ -67,9 +67,9 @@ async def find_engine(config: DaemonConfig) -> NodeEngine:
         EngineUnavailable: a new node's engine does not respond.
         EngineInUse: `--runtime` or `--docker-host` selects a different engine than the one with this node's containers.
     """
-    asked = _asked(config)
-    identity = await _identity(config.data_dir)
-    memory = None if identity is None else await _remember(config, identity)
+    asked = _requested_engine(config)
+    identity = await _load_identity(config.data_dir)
+    memory = None if identity is None else await _load_previous_engine(config, identity)
     if identity is None or memory is None:
         return await _choose(config)
     name: EngineName = "process" if memory.facts.engine == "process" else "docker"
@@ -84,7 +84,7 @@ async def find_engine(config: DaemonConfig) -> NodeEngine:
             await engine.aclose()
         return await _choose(config)
     if name == "docker":
-        await _end_substitutes(config)
+        await _stop_fallback_processes(config)
     try:
         await engine.ping()
         return NodeEngine(engine, await engine.info())
@@ -93,7 +93,7 @@ async def find_engine(config: DaemonConfig) -> NodeEngine:
         return NodeEngine(engine, _info_of(memory.facts), memory)
 
 
-def _asked(config: DaemonConfig) -> EngineKind:
+def _requested_engine(config: DaemonConfig) -> EngineKind:
     """Return the engine that the settings request. Setting a Docker host implies Docker."""
     if config.runtime == "auto":
         return "docker" if config.docker_host else "auto"
@@ -113,7 +113,7 @@ async def _choose(config: DaemonConfig) -> NodeEngine:
 
     When running as a system service, do not fall back to the embedded engine if an installed engine is merely down.
     """
-    asked = _asked(config)
+    asked = _requested_engine(config)
     installed = find_installed_engine() if asked == "auto" and service_manager.is_service() else None
     try:
         engine = await select_engine(
@@ -132,7 +132,7 @@ async def _choose(config: DaemonConfig) -> NodeEngine:
     return NodeEngine(engine, await engine.info())
 
 
-async def _identity(data_dir: Path) -> Identity | None:
+async def _load_identity(data_dir: Path) -> Identity | None:
     """Load the node's identity, or return None if it is missing or damaged. `obtain_identity` reports damage."""
     try:
         return await trio.to_thread.run_sync(Identity.load, data_dir)
@@ -140,7 +140,7 @@ async def _identity(data_dir: Path) -> Identity | None:
         return None
 
 
-async def _remember(config: DaemonConfig, identity: Identity) -> EngineMemory | None:
+async def _load_previous_engine(config: DaemonConfig, identity: Identity) -> StoredEngine | None:
     """Return the engine that this node used before, or None if it has not had one.
 
     Older versions did not store the engine, and chose one at each start. If the embedded engine ran last, it may
@@ -149,15 +149,15 @@ async def _remember(config: DaemonConfig, identity: Identity) -> EngineMemory | 
     memory = await trio.to_thread.run_sync(engine_memory.load, config.data_dir)
     if memory is not None:
         return memory
-    memory = await trio.to_thread.run_sync(engine_memory.recall, config.data_dir, identity.node_id)
+    memory = await trio.to_thread.run_sync(engine_memory.recover_from_log, config.data_dir, identity.node_id)
     if memory is None or memory.facts.engine == "docker" or config.runtime != "auto":
         return memory
-    if config.docker_host or await _in_docker(identity):
+    if config.docker_host or await _has_docker_containers(identity):
         return replace(memory, facts=replace(memory.facts, engine="docker"))
     return memory
 
 
-async def _in_docker(identity: Identity) -> bool:
+async def _has_docker_containers(identity: Identity) -> bool:
     docker = DockerEngine(Docker())
     try:
         await docker.ping()
@@ -186,7 +186,7 @@ async def _check_unused(engine: Engine, identity: Identity, asked: str) -> None:
     )
 
 
-async def _end_substitutes(config: DaemonConfig) -> None:
+async def _stop_fallback_processes(config: DaemonConfig) -> None:
     """Stop the processes that older versions ran directly on the machine while Docker was unreachable."""
     if not await trio.Path(_folder(config), "tasks").is_dir():
         return

@@ -21,7 +21,7 @@ log = structlog.get_logger()
 FILE = "engine.json"
 
 
-class EngineMemory(Struct, frozen=True, kw_only=True):
+class StoredEngine(Struct, frozen=True, kw_only=True):
     """The stored engine choice, with the node's facts.
 
     `facts.engine` is the engine's name. `docker_host` is its address, or "" for the embedded engine.
@@ -31,10 +31,10 @@ class EngineMemory(Struct, frozen=True, kw_only=True):
     facts: NodeFacts
 
 
-def load(data_dir: Path) -> EngineMemory | None:
+def load(data_dir: Path) -> StoredEngine | None:
     """Load the stored engine choice. Return None if the file is missing or unreadable."""
     try:
-        return msgspec.json.decode((data_dir / FILE).read_bytes(), type=EngineMemory)
+        return msgspec.json.decode((data_dir / FILE).read_bytes(), type=StoredEngine)
     except FileNotFoundError:
         return None
     except (OSError, msgspec.DecodeError) as error:
@@ -42,7 +42,7 @@ def load(data_dir: Path) -> EngineMemory | None:
         return None
 
 
-def save(data_dir: Path, memory: EngineMemory) -> None:
+def save(data_dir: Path, memory: StoredEngine) -> None:
     """Write `memory` if it has changed. Errors are only logged, because the daemon can start with the old file."""
     if load(data_dir) == memory:
         return
@@ -56,7 +56,7 @@ def forget(data_dir: Path) -> None:
     (data_dir / FILE).unlink(missing_ok=True)
 
 
-def recall(data_dir: Path, node_id: str) -> EngineMemory | None:
+def recover_from_log(data_dir: Path, node_id: str) -> StoredEngine | None:
     """Recover the engine choice from the local Raft log, for data directories that predate the engine file.
 
     Return None if the replicated state has no engine for the node, or cannot be read.
@@ -65,7 +65,7 @@ def recall(data_dir: Path, node_id: str) -> EngineMemory | None:
         return None
     try:
         node = offline.replay(data_dir / "raft").state.nodes.get(node_id)
-    except backup_file.PROBLEMS as error:
+    except backup_file.BACKUP_ERRORS as error:
         log.warning("engine_not_recalled", reason=str(error))
         return None
-    return None if node is None or not node.facts.engine else EngineMemory(docker_host="", facts=node.facts)
+    return None if node is None or not node.facts.engine else StoredEngine(docker_host="", facts=node.facts)

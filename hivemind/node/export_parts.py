@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 
 from consensus import clock
-from hivemind.alerting.notifier import FAST, AlertNotifier, Pace
+from hivemind.alerting.notifier import FAST_TIMING, AlertNotifier, NotificationTiming
 from hivemind.alerting.quorum_notifier import Quorum, QuorumNotifier
 from hivemind.alerting.senders import Senders
 from hivemind.cluster.orchestrator_deps import LeaderRaft
@@ -22,7 +22,7 @@ from hivemind.node.secret_reader import SecretReader
 from hivemind.observability.logs import own_lines
 from hivemind.orchestrator.leading import while_leading
 from runtime.gateway.local import NodeContainers
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 from runtime.user_urls import UserUrls
 
 
@@ -42,7 +42,7 @@ class Tracing:
         )
 
 
-class ExportParts:
+class ExportComponents:
     """Builds the export components of a node. The API reaches every node's exporters through `on_nodes`.
 
     `caught_up` waits until the local state has caught up with the leader.
@@ -75,7 +75,7 @@ class ExportParts:
             now_s=clock.now_s,
         )
         senders = Senders(urls, secret=secrets.named, now_s=clock.now_s)
-        pace = FAST if config.preset == "local" else Pace()
+        pace = FAST_TIMING if config.preset == "local" else NotificationTiming()
         self._quorum_alert = QuorumNotifier(fsm, quorum, senders, now_s=clock.now_s, pace=pace)
         self._alerts = AlertNotifier(
             fsm,
@@ -95,13 +95,13 @@ class ExportParts:
             leader=lambda: core.raft.leader_id,
         )
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         return [
-            Part("metrics-port", self._metrics.run),
-            Part("notifications", self._alerts.run, outbound=True),
-            Part("quorum-notifications", self._quorum_alert.run, outbound=True),
-            Part("log-export", partial(self._export, self._logs.run), outbound=True),
-            Part("trace-export", partial(self._export, self._tracing.export.run), outbound=True),
+            Component("metrics-port", self._metrics.run),
+            Component("notifications", self._alerts.run, outbound=True),
+            Component("quorum-notifications", self._quorum_alert.run, outbound=True),
+            Component("log-export", partial(self._export, self._logs.run), outbound=True),
+            Component("trace-export", partial(self._export, self._tracing.export.run), outbound=True),
         ]
 
     async def _export(self, run: Callable[[], Awaitable[None]]) -> None:

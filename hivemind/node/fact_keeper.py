@@ -35,7 +35,7 @@ _SIZE_TOLERANCE = 0.05
 _NO_MEMORY_LIMITS = "memory limits are not enforced, since the engine has no memory controller; see `hivemind doctor`"
 
 
-class _Machine(Struct, frozen=True):
+class _MachineResources(Struct, frozen=True):
     """The facts that can change on a running machine. Reading them is much cheaper than asking the engine."""
 
     cpu_cores: int | None
@@ -43,7 +43,7 @@ class _Machine(Struct, frozen=True):
     memory_bytes: int
     disk_bytes: int
 
-    def differs_from(self, other: _Machine) -> bool:
+    def differs_from(self, other: _MachineResources) -> bool:
         return not (
             (self.cpu_cores, self.emulates) == (other.cpu_cores, other.emulates)
             and math.isclose(self.memory_bytes, other.memory_bytes, rel_tol=_SIZE_TOLERANCE)
@@ -51,12 +51,12 @@ class _Machine(Struct, frozen=True):
         )
 
 
-def _read_machine(data_dir: Path) -> _Machine:
+def _read_machine(data_dir: Path) -> _MachineResources:
     memory, disk = psutil.virtual_memory(), psutil.disk_usage(str(data_dir))
-    return _Machine(psutil.cpu_count(), emulated_architectures(), memory.total, disk.total)
+    return _MachineResources(psutil.cpu_count(), emulated_architectures(), memory.total, disk.total)
 
 
-class FactKeeper:
+class FactsReporter:
     """Reports changes in this node's facts to the cluster.
 
     Args:

@@ -15,10 +15,10 @@ from hivemind.node import engine_memory
 from runtime.engine.base import EngineInfo
 from runtime.engine.emulation import emulated_architectures
 from runtime.network.overlay import keys
-from runtime.network.overlay.choice import Choice
+from runtime.network.overlay.choice import OverlayChoice
 
 
-def gather(config: DaemonConfig, engine: EngineInfo, overlay: Choice, version: str) -> NodeFacts:
+def gather(config: DaemonConfig, engine: EngineInfo, overlay: OverlayChoice, version: str) -> NodeFacts:
     """Return this node's facts.
 
     CPU and memory come from the engine if it reports them, because the engine may be remote or have resource limits.

@@ -12,8 +12,8 @@ import trio
 from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.part_alerts import SAFE_MODE, list_failing_parts, name_subject
-from consensus.queries.alerts import Problem, match_alert
+from consensus.model.part_alerts import SAFE_MODE, list_failing_components, name_subject
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -21,7 +21,7 @@ from consensus.store.state import State
 from runtime.backoff import Backoff
 from runtime.supervision.failures import Failure, Failures
 
-_UNITS_NAMED = 3
+_MAX_LISTED_UNITS = 3
 _PAUSE_S = 1.0
 """Minimum interval between reports, so that a flood of errors does not become a flood of Raft log entries."""
 
@@ -51,9 +51,9 @@ class FailureReporter:
         self._caught_up = caught_up
         self._safe_mode = safe_mode
 
-    def list_parts(self) -> list[str]:
+    def list_components(self) -> list[str]:
         """Return the names of the components that are failing now. Works without a leader."""
-        return list(self._word_problems(self._failures.list_current()))
+        return list(self._describe_failures(self._failures.list_current()))
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -70,19 +70,21 @@ class FailureReporter:
                 await self._failures.wait_changed()
 
     def _plan(self, state: State) -> Iterator[RaiseAlert | ResolveAlert]:
-        problems = self._word_problems(self._failures.list_current())
-        raised = {part for node_id, part in list_failing_parts(state.alerts.values()) if node_id == self._node_id}
+        problems = self._describe_failures(self._failures.list_current())
+        raised = {part for node_id, part in list_failing_components(state.alerts.values()) if node_id == self._node_id}
         for part in sorted(raised | problems.keys()):
             subject = name_subject(self._node_id, part)
-            yield from match_alert(state, AlertKind.PART_FAILED, subject, problems.get(part), clock.now_s())
+            yield from reconcile_alert(state, AlertKind.PART_FAILED, subject, problems.get(part), clock.now_s())
 
-    def _word_problems(self, current: Mapping[str, Sequence[Failure]]) -> dict[str, Problem]:
+    def _describe_failures(self, current: Mapping[str, Sequence[Failure]]) -> dict[str, Problem]:
         node = f"node {self._node_id}"
         resource, problems = f"node/{self._node_id}", {}
         for part, failures in current.items():
-            causes = [f"{each.unit}: {each.cause}" if each.unit else each.cause for each in failures[:_UNITS_NAMED]]
-            if len(failures) > _UNITS_NAMED:
-                causes.append(f"{len(failures) - _UNITS_NAMED} more")
+            causes = [
+                f"{each.unit}: {each.cause}" if each.unit else each.cause for each in failures[:_MAX_LISTED_UNITS]
+            ]
+            if len(failures) > _MAX_LISTED_UNITS:
+                causes.append(f"{len(failures) - _MAX_LISTED_UNITS} more")
             severity = Severity.WARNING if all(each.unit for each in failures) else Severity.CRITICAL
             message = f"{node}: component {part} is failing ({'; '.join(causes)}); the node's log has the traceback"
             problems[part] = Problem(severity, resource, message)

@@ -13,22 +13,22 @@ from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker.holder import has_program
 from runtime.network.nft.resets import reset_connections
 from runtime.volumes.fence.grants import Grants
-from runtime.volumes.fence.keeper import FenceKeeper
+from runtime.volumes.fence.keeper import FenceController
 from runtime.volumes.fence.kernel import LinuxKernel
 from runtime.volumes.fence.override import OverrideFile
 from runtime.volumes.mirrors.services import LEASE, PROMISE, LeaseRequest
 from runtime.volumes.results import VolumeUnreachable
 
 
-def make_fence_keeper(
+def make_fence_controller(
     core: NodeCore, caught_up: Callable[[], Awaitable[None]], measure_lags: Callable[[], dict[str, dict[str, float]]]
-) -> FenceKeeper:
+) -> FenceController:
     async def ask_leader(request: LeaseRequest) -> dict[str, float]:
         if (leader_id := core.raft.leader_id) is None:
             raise VolumeUnreachable("the cluster has no leader now")
         return await core.nodes.call(leader_id, LEASE, request)
 
-    return FenceKeeper(
+    return FenceController(
         node_id=core.node_id,
         cluster_id=core.identity.cluster_id,
         fsm=core.fsm,
@@ -44,11 +44,11 @@ def make_fence_keeper(
         ),
         caught_up=caught_up,
         reset_clients=lambda: reset_replaced_writers(core.fsm, core.node_id, reset_connections),
-        obstacle=_find_obstacle(core),
+        obstacle=_find_fencing_blocker(core),
     )
 
 
-def _find_obstacle(core: NodeCore) -> str:
+def _find_fencing_blocker(core: NodeCore) -> str:
     if not isinstance(core.engine, DockerEngine):
         return "the replicas of the process engine have the host's network"
     if not core.engine_is_local:

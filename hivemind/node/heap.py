@@ -19,7 +19,7 @@ While 10,000 tasks were being created, a collection took up to 90 ms with a thre
 1,000. The total time was the same.
 """
 _OLDEST_GENERATION = 2
-LONGEST_COLLECTION_S = 0.01
+MAX_COLLECTION_S = 0.01
 """If a full collection takes more CPU time than this, its survivors are frozen (excluded from later ones)."""
 
 
@@ -48,7 +48,7 @@ async def keep_trimming() -> None:
         await trio.sleep(_TRIM_EVERY_S)
 
 
-def exclude_objects() -> None:
+def freeze_objects() -> None:
     """Exclude all existing objects from garbage collection. Reference counting still frees them."""
     gc.collect()
     gc.freeze()
@@ -63,7 +63,7 @@ def tune_garbage_collector() -> None:
     cycles. A cycle that is in use at that moment is never freed, so objects that outlive one step of the event loop
     must not form cycles.
     """
-    exclude_objects()
+    freeze_objects()
     # Python delays a full collection until the survivors of the last one have grown by a quarter. Now there are none.
     gc.collect()
     gc.set_threshold(_YOUNG_OBJECTS, 0, 0)
@@ -89,7 +89,7 @@ class _SurvivorExclusion:
             return
         took_s = time.thread_time() - self._began_s
         # The first condition keeps a long-lived error from making collections grow without limit.
-        if took_s > 2 * LONGEST_COLLECTION_S or (took_s > LONGEST_COLLECTION_S and not _is_error_in_use()):
+        if took_s > 2 * MAX_COLLECTION_S or (took_s > MAX_COLLECTION_S and not _is_error_in_use()):
             gc.freeze()
 
 

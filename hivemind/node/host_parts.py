@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from hivemind.node.core import NodeCore
-from hivemind.node.fact_keeper import FactKeeper
+from hivemind.node.fact_keeper import FactsReporter
 from runtime.node.conditions import NodeConditions, condition_reporter
 from runtime.node.devices import DeviceWatch
 from runtime.node.disks import DiskWatch
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 from runtime.volumes.host_paths import FIND_PATHS, HostPaths, path_reporter
 
 
-class HostParts:
+class HostComponents:
     def __init__(self, core: NodeCore) -> None:
         config, node_id, fsm = core.config, core.node_id, core.fsm
         self.conditions = NodeConditions()
@@ -19,7 +19,7 @@ class HostParts:
         core.nodes.serve(FIND_PATHS, host_paths.find)
         self.path_reporter = path_reporter(node_id, core.boot_id, fsm, core.proposer, host_paths)
         self.condition_reporter = condition_reporter(node_id, core.boot_id, fsm, core.proposer, self.conditions)
-        self.fact_keeper = FactKeeper(
+        self.fact_keeper = FactsReporter(
             node_id,
             core.boot_id,
             fsm,
@@ -35,13 +35,13 @@ class HostParts:
         )
         self.disk_watch = DiskWatch(config.data_dir, core.engine, self.conditions, local=core.engine_is_local)
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         return [
             # Start before the reporters, so that conditions from before a restart remain until they have been
             # rechecked.
-            Part("disk-watch", self.disk_watch.run),
-            Part("condition-reports", self.condition_reporter.run),
-            Part("path-reports", self.path_reporter.run),
-            Part("device-reports", self.device_watch.run),
-            Part("fact-reports", self.fact_keeper.run),
+            Component("disk-watch", self.disk_watch.run),
+            Component("condition-reports", self.condition_reporter.run),
+            Component("path-reports", self.path_reporter.run),
+            Component("device-reports", self.device_watch.run),
+            Component("fact-reports", self.fact_keeper.run),
         ]

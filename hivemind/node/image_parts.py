@@ -11,7 +11,7 @@ from runtime.backups.engine_images import EngineImageDeps, ImageLoader, ImageSav
 from runtime.backups.opening import Repositories
 from runtime.builds.gateway import BuildGateway
 from runtime.builds.node import NodeBuilder
-from runtime.builds.shares import share
+from runtime.builds.shares import compute_step_limits
 from runtime.engine.base import Engine
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker.step_cgroups import StepLimits
@@ -22,23 +22,23 @@ from runtime.images.peer_images import PeerImages
 from runtime.node.conditions import NodeConditions
 from runtime.registry.content import Content
 from runtime.registry.distribution import Distribution
-from runtime.registry.door import Door
+from runtime.registry.door import RegistryListener
 from runtime.registry.paths import plain_name
 from runtime.registry.server import ContentServer
 from runtime.registry.source import ClusterSource
-from runtime.registry.upkeep import RegistryUpkeep
+from runtime.registry.upkeep import RegistryMaintenance
 from runtime.scanning.database import JavaDatabase, VulnerabilityDatabase, derive_java_repository
 from runtime.scanning.gateway import ScanGateway
 from runtime.scanning.node import NodeScans
 from runtime.scanning.packages import PackageLists
 from runtime.scanning.running import RunningScans
 from runtime.scanning.trivy import Trivy
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 from runtime.tasks.image_pulls import ImagePulls
-from runtime.tasks.lent_names import LentNames
+from runtime.tasks.lent_names import TemporaryImageTags
 
 
-class ImageParts:
+class ImageComponents:
     """Builds the image components of a node.
 
     Attributes:
@@ -78,10 +78,10 @@ class ImageParts:
             nodes=core.nodes,
         )
         self.distribution = Distribution(self.content)
-        self.registry = Door(self.distribution, bind=config.bind, port=config.registry_port)
-        self.upkeep = RegistryUpkeep(node_id, fsm, core.proposer, self.content, caught_up)
-        source = ClusterSource(lambda: fsm.state, self.registry, obstacle=_registry_obstacle(core))
-        lent_names = LentNames(None if docker is None else docker.builds, config.data_dir)
+        self.registry = RegistryListener(self.distribution, bind=config.bind, port=config.registry_port)
+        self.upkeep = RegistryMaintenance(node_id, fsm, core.proposer, self.content, caught_up)
+        source = ClusterSource(lambda: fsm.state, self.registry, obstacle=_find_registry_blocker(core))
+        lent_names = TemporaryImageTags(None if docker is None else docker.builds, config.data_dir)
         self.pulls = ImagePulls(
             engine, logins, self.cleaner, source, parallel_pulls=parallel_pulls, lent_names=lent_names
         )
@@ -94,7 +94,7 @@ class ImageParts:
             find=lambda request: self.pulls.ensure(request, lambda _: None, restores=False),
         ).fetch
         most = StepLimits(cpu_cores=core.facts.cpu_cores, memory_bytes=core.facts.memory_bytes // 2)
-        self.step_limits = lambda namespace: share(fsm.state, namespace, most)
+        self.step_limits = lambda namespace: compute_step_limits(fsm.state, namespace, most)
         self.builder = NodeBuilder(
             node_id,
             docker.builds if docker is not None and core.engine_is_local else None,
@@ -150,19 +150,19 @@ class ImageParts:
         ImageSaver(deps, core.nodes)
         self.pulls.backups = ImageLoader(deps)
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         return [
-            Part("lent-image-names", self.pulls.lent_names.run),
-            Part("image-cleaner", self.cleaner.run),
+            Component("lent-image-names", self.pulls.lent_names.run),
+            Component("image-cleaner", self.cleaner.run),
             # The daemon does not wait for the registry's port, which another program may hold.
-            Part("registry", lambda: self.registry.run()),
-            Part("registry-upkeep", self.upkeep.run),
-            Part("image-scans", self._scans.run),
-            Part("scheduled-scans", self._running_scans.run),
+            Component("registry", lambda: self.registry.run()),
+            Component("registry-upkeep", self.upkeep.run),
+            Component("image-scans", self._scans.run),
+            Component("scheduled-scans", self._running_scans.run),
         ]
 
 
-def _registry_obstacle(core: NodeCore) -> str:
+def _find_registry_blocker(core: NodeCore) -> str:
     """Return why the engine cannot pull from this node's registry, or "" if it can."""
     engine: Engine = core.engine
     if not isinstance(engine, DockerEngine):

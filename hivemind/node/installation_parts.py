@@ -13,10 +13,10 @@ from hivemind.installation import method, trial
 from hivemind.installation.services import BEGIN_SWAP, FETCH_PROGRAM, INSTALLATION
 from hivemind.installation.swapper import Swapper
 from hivemind.node.core import NodeCore
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 
 
-class InstallationParts:
+class InstallationComponents:
     """Builds the installer and upgrade components. `refresh_facts` makes the node report its facts again."""
 
     def __init__(self, core: NodeCore, *, refresh_facts: Callable[[], None]) -> None:
@@ -32,8 +32,8 @@ class InstallationParts:
         core.nodes.serve(BEGIN_SWAP, swapper.begin)
         core.nodes.serve_streaming(FETCH_PROGRAM, self.installer.download)
 
-    def list_parts(self) -> list[Part]:
-        return [] if self._home is None else [Part("upgrade-trial", partial(self._pass_trial, self._home), False)]
+    def list_components(self) -> list[Component]:
+        return [] if self._home is None else [Component("upgrade-trial", partial(self._pass_trial, self._home), False)]
 
     async def _pass_trial(self, home: Path) -> None:
         await trial.send_heartbeats(home, self._is_member)

@@ -8,22 +8,22 @@ from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.member_key_rotation import MemberKeyRotation
 from hivemind.credentials.mount_passwords import MountPasswordSealer
 from hivemind.credentials.registry_logins import ClusterLogins
-from hivemind.credentials.renewal import Renewal
+from hivemind.credentials.renewal import CertificateRenewer
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
 from hivemind.credentials.token_keys import TokenKeyRotation
 from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 
 
-class KeyParts:
+class KeyComponents:
     def __init__(self, core: NodeCore) -> None:
         config, fsm, channel = core.config, core.fsm, core.channel
         self.member_keys = member_keys = MemberKeys(lambda: core.identity_keeper.identity.member_keys)
         self.member_key_rotation = MemberKeyRotation(core.identity_keeper, fsm, core.proposer, channel, clock.now_s)
         self.ca_rotator = CaRotator(core.identity_keeper, fsm, core.proposer, channel, member_keys, clock.now_s)
-        self.renewal = Renewal(core.identity_keeper, fsm, channel)
+        self.renewal = CertificateRenewer(core.identity_keeper, fsm, channel)
         self.token_key_rotation = TokenKeyRotation(
             fsm,
             core.proposer,
@@ -39,11 +39,11 @@ class KeyParts:
         self.logins = ClusterLogins(lambda: fsm.state, self.secret_values.open, config.credential_helpers)
         self.secrets = SecretReader(fsm, self.secret_values)
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         return [
-            Part("node-certificate", self.renewal.run, optional=False),
-            Part("ca", self.ca_rotator.run),
-            Part("token-key", self.token_key_rotation.run),
-            Part("mount-passwords", self.mount_passwords.run),
-            Part("member-key", self.member_key_rotation.run, optional=False),
+            Component("node-certificate", self.renewal.run, optional=False),
+            Component("ca", self.ca_rotator.run),
+            Component("token-key", self.token_key_rotation.run),
+            Component("mount-passwords", self.mount_passwords.run),
+            Component("member-key", self.member_key_rotation.run, optional=False),
         ]

@@ -13,7 +13,7 @@ class AlreadyRunning(Exception):
     """Another daemon is already using this data directory."""
 
 
-def daemon_of(data_dir: Path) -> int | None:
+def find_daemon_pid(data_dir: Path) -> int | None:
     """Return the PID of the daemon that runs on `data_dir`, or None if there is none or the lock is unreadable."""
     try:
         fd = os.open(data_dir / "lock", os.O_RDONLY | os.O_CLOEXEC)

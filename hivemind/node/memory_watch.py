@@ -12,7 +12,7 @@ from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -21,7 +21,7 @@ from runtime.node.oom_kills import OomKill, OomKills
 log = structlog.get_logger()
 
 CHECK_INTERVAL_S = 5.0
-SHOWN_S = 24 * 3600.0
+ALERT_DURATION_S = 24 * 3600.0
 """How long the alert stays raised after the last kill, so that a kill at night is still seen by day."""
 _KIND = AlertKind.OUT_OF_MEMORY
 
@@ -80,8 +80,8 @@ class MemoryWatch:
         if state.feature_level < ALERT_KINDS_SINCE[_KIND] or self._node_id not in state.nodes:
             return
         alert = state.alerts.get(_KIND.id_of(self._node_id))
-        is_over = alert is not None and now_s - max(alert.created_at_s, self._last_kill_s) >= SHOWN_S
+        is_over = alert is not None and now_s - max(alert.created_at_s, self._last_kill_s) >= ALERT_DURATION_S
         if self._unreported is not None or is_over:
-            commands = list(match_alert(state, _KIND, self._node_id, self._unreported, now_s))
+            commands = list(reconcile_alert(state, _KIND, self._node_id, self._unreported, now_s))
             if await try_commands(self._proposer, commands):
                 self._unreported = None

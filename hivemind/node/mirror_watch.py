@@ -12,8 +12,8 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.copy_record import live_id
 from consensus.model.namespace import short
 from consensus.model.volume_group import Mirror, VolumeGroup
-from consensus.queries.alerts import Problem, match_alert
-from consensus.queries.copy_records import is_away
+from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.volume_groups import merge_policies
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
@@ -27,7 +27,7 @@ REFRESH_S = 60.0
 """How often the causes shown in active alerts are updated. Each update is a Raft log entry."""
 FAILING_S = 15.0
 """How long a replication link may fail before it alerts, whatever `max_loss` is. A daemon restart is shorter."""
-LEAST_LATE_S = 10.0
+MIN_LAG_THRESHOLD_S = 10.0
 """Lower limit for the lag threshold. With a smaller `max_loss`, single slow rounds would make the alert flap."""
 _KIND = AlertKind.COPY_LATE
 
@@ -40,14 +40,14 @@ def plan(
     `now_s` is on the same clock as the links. Alerts about former mirrors are resolved by the leader.
     """
     for group, link in links:
-        if is_away(state, link.node_id) or any(name not in state.volumes for name in group.keys):
+        if is_lost_or_removed(state, link.node_id) or any(name not in state.volumes for name in group.keys):
             continue
-        limit_s = max(merge_policies(state, group.volumes).max_loss_s, LEAST_LATE_S)
+        limit_s = max(merge_policies(state, group.volumes).max_loss_s, MIN_LAG_THRESHOLD_S)
         cause = _find_cause(group, link, now_s, limit_s)
         # A link that has only just started does not prove yet that the mirror has recovered.
         if cause or (link.delivered is not None and not link.problem):
             problem = _describe(group, link.node_id, cause) if cause else None
-            yield from match_alert(
+            yield from reconcile_alert(
                 state, _KIND, live_id(group.volumes[0], link.node_id), problem, clock.now_s(), refresh=refresh
             )
 

@@ -8,7 +8,7 @@ from functools import partial
 from consensus.commands import TaskReport
 from consensus.model.network import OverlayMode
 from consensus.replica.state_machine import StateMachine
-from hivemind.cluster.broken_connections import BrokenConnections
+from hivemind.cluster.broken_connections import ConnectionResetter
 from hivemind.cluster.dead_nodes import DeadNodes
 from hivemind.cluster.lost_machines import LostMachines
 from hivemind.cluster.silent_nodes import SilentNodes
@@ -25,7 +25,7 @@ from runtime.network.dns import resolv_conf
 from runtime.network.dns.addresses import is_resolver
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.service import NameService
-from runtime.network.dns.standby_keeper import StandbyKeeper, socket_path
+from runtime.network.dns.standby_keeper import StandbyController, socket_path
 from runtime.network.dns.upstream import Upstream
 from runtime.network.mesh import Mesh, MeshConfig
 from runtime.network.nft.compiler import local_overlay
@@ -40,11 +40,11 @@ from runtime.network.overlay.reporter import overlay_reporter
 from runtime.network.pings import ping
 from runtime.network.port_reporter import PortReporter, ports_in_use
 from runtime.node.conditions import NodeConditions
-from runtime.proxy.ports import addresses_of
-from runtime.supervision.supervisor import Part
+from runtime.proxy.ports import expand_bind_address
+from runtime.supervision.supervisor import Component
 
 
-class NetworkParts:
+class NetworkComponents:
     """Builds the network components. `container_network` and `overlay` are None if the node has no overlay.
 
     `unreported` returns the task statuses that this node has not reported to the cluster yet. `members_changed` waits
@@ -66,7 +66,7 @@ class NetworkParts:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
         silent = SilentNodes(fsm, lambda: membership.members, members_changed, restart_grace_s=config.restart_grace_s)
         self._machines = machines = LostMachines(fsm, node_id, ping, silent)
-        self._broken_connections = BrokenConnections(fsm, node_id, machines, reset_connections, caught_up)
+        self._broken_connections = ConnectionResetter(fsm, node_id, machines, reset_connections, caught_up)
         self.traffic = traffic = TrafficReplica(
             fsm,
             node_id,
@@ -82,7 +82,7 @@ class NetworkParts:
             fsm=traffic,
             peers=channel,
             rng=core.rng,
-            config=MeshConfig(bind_address="::" if "::" in addresses_of(config.bind) else config.bind),
+            config=MeshConfig(bind_address="::" if "::" in expand_bind_address(config.bind) else config.bind),
             local_overlay=local_overlay,
             closed=ClosedPorts(
                 conditions, lambda port: fsm.state.find_publisher(port), partial(describe_port_holder, core.engine)
@@ -106,7 +106,7 @@ class NetworkParts:
         self.resolver = resolver = _resolver(traffic, dead, packet_rules)
         names = NameService(resolver, _standby_keeper(core, traffic, dead), caught_up)
         targets = ProbeTargets(fsm, membership)
-        prober = Prober(targets.must_answer, containers_of=targets.containers_of, ping=ping_daemon)
+        prober = Prober(targets.must_respond, containers_of=targets.containers_of, ping=ping_daemon)
         self.overlay = overlay = _overlay(core, names, prober)
         self.container_network = (
             None
@@ -123,17 +123,17 @@ class NetworkParts:
         )
         self.mesh.serve(channel)
 
-    def list_early_parts(self) -> list[Part]:
+    def list_early_components(self) -> list[Component]:
         """Return the components that must start before the agent, which attaches containers to the network."""
-        overlay = () if self.container_network is None else self.container_network.list_parts()
-        return [Part("traffic-replica", self.traffic.run), *overlay]
+        overlay = () if self.container_network is None else self.container_network.list_components()
+        return [Component("traffic-replica", self.traffic.run), *overlay]
 
-    def list_parts(self) -> list[Part]:
-        parts = [Part("published-ports", self.mesh.run), Part("port-reports", self.port_reporter.run)]
+    def list_components(self) -> list[Component]:
+        parts = [Component("published-ports", self.mesh.run), Component("port-reports", self.port_reporter.run)]
         if self.overlay is not None:
             parts += [
-                Part("lost-machines", self._machines.run),
-                Part("connection-resets", self._broken_connections.run),
+                Component("lost-machines", self._machines.run),
+                Component("connection-resets", self._broken_connections.run),
             ]
         return parts
 
@@ -143,8 +143,8 @@ def _resolver(fsm: StateMachine, dead: DeadNodes, packet_rules: PacketRules) -> 
     return Resolver(fsm, dead=lambda: dead.ids, upstream=upstream, filter_=packet_rules)
 
 
-def _standby_keeper(core: NodeCore, fsm: StateMachine, dead: DeadNodes) -> StandbyKeeper:
-    return StandbyKeeper(
+def _standby_keeper(core: NodeCore, fsm: StateMachine, dead: DeadNodes) -> StandbyController:
+    return StandbyController(
         fsm,
         cluster_id=core.identity.cluster_id,
         node_id=core.node_id,

@@ -20,28 +20,28 @@ from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.backups.driver import BackupDriver
 from hivemind.backups.run import RunDeps
-from hivemind.backups.verify_driver import VerifyDriver
-from hivemind.cluster.orchestrator_deps import CpuCounters, LastLines, LeaderRaft
+from hivemind.backups.verify_driver import RestoreTestDriver
+from hivemind.cluster.orchestrator_deps import CpuCounters, LeaderRaft, LogTailReader
 from hivemind.credentials.token_keys import TokenKeys
-from hivemind.node.address_parts import AddressParts
+from hivemind.node.address_parts import AddressComponents
 from hivemind.node.api_deps import make_api_deps
-from hivemind.node.certificate_parts import CertificateParts
-from hivemind.node.cloud_parts import CloudParts
-from hivemind.node.cluster_parts import ClusterParts
-from hivemind.node.container_parts import ContainerParts
+from hivemind.node.certificate_parts import CertificateComponents
+from hivemind.node.cloud_parts import CloudComponents
+from hivemind.node.cluster_parts import ClusterComponents
+from hivemind.node.container_parts import ContainerComponents
 from hivemind.node.core import NodeCore
-from hivemind.node.export_parts import ExportParts, Tracing
-from hivemind.node.host_parts import HostParts
-from hivemind.node.image_parts import ImageParts
-from hivemind.node.installation_parts import InstallationParts
-from hivemind.node.key_parts import KeyParts
-from hivemind.node.network_parts import NetworkParts
+from hivemind.node.export_parts import ExportComponents, Tracing
+from hivemind.node.host_parts import HostComponents
+from hivemind.node.image_parts import ImageComponents
+from hivemind.node.installation_parts import InstallationComponents
+from hivemind.node.key_parts import KeyComponents
+from hivemind.node.network_parts import NetworkComponents
 from hivemind.node.node_metrics import make_metrics
-from hivemind.node.pipeline_parts import PipelineParts
-from hivemind.node.proxy_parts import ProxyParts
-from hivemind.node.recovery_parts import RecoveryParts
+from hivemind.node.pipeline_parts import PipelineComponents
+from hivemind.node.proxy_parts import ProxyComponents
+from hivemind.node.recovery_parts import RecoveryComponents
 from hivemind.observability.address_metrics import collect_address_metrics
-from hivemind.observability.export_metrics import of_exports
+from hivemind.observability.export_metrics import collect_export_metrics
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps as OrchestratorDeps
 from hivemind.orchestrator.image_updates import ImageWatcher
@@ -50,28 +50,28 @@ from hivemind.orchestrator.misplaced_data_alerts import MisplacedDataWatcher
 from hivemind.orchestrator.owner_alerts import OwnerWatcher
 from hivemind.orchestrator.reference_alerts import ReferenceWatcher
 from hivemind.orchestrator.volumes.growth import ReplicaGrowth
-from hivemind.orchestrator.volumes.keeper import VolumeKeeper
-from hivemind.reboots.keeper import RebootKeeper
-from hivemind.reboots.machine import Machine
+from hivemind.orchestrator.volumes.keeper import VolumeController
+from hivemind.reboots.keeper import RebootController
+from hivemind.reboots.machine import MachineRebooter
 from hivemind.recovery.project_snapshot import add_project
 from hivemind.stack_drivers.deploys import DeployDriver
 from hivemind.stack_drivers.restores import RestoreDriver
 from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
 from runtime.addresses.listeners import AddressChanges
-from runtime.agent_config import AgentConfig, starts_for
+from runtime.agent_config import AgentConfig, choose_parallel_starts
 from runtime.backups.clusters.saved_states import check_newest
 from runtime.backups.images import load_images, store_images
 from runtime.engine.docker.engine import DockerEngine
 from runtime.gateway.client import ContainerGateway
 from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
 from runtime.proxy.sync import sync_proxies
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 from runtime.user_urls import UserUrls
 
 
-class Parts:
-    """All components of a node, connected to each other. The daemon supervises those that `list_parts` returns."""
+class Components:
+    """All components of a node, connected to each other. The daemon supervises those that `list_components` returns."""
 
     def __init__(self, core: NodeCore, membership: Membership) -> None:
         config = core.config
@@ -79,23 +79,24 @@ class Parts:
             PrivateCas(lambda: section_of(core.fsm.state.settings, TlsSettings).trusted_ca, config.data_dir / "trusted")
         )
         self.membership = membership
-        self.cluster = cluster = ClusterParts(
+        self.cluster = cluster = ClusterComponents(
             core,
             membership,
             hand_over=lambda: self.images.upkeep.hand_over(),
             unreported=lambda: self.containers.agent.unreported,
         )
-        self.keys = keys = KeyParts(core)
-        self.host = HostParts(core)
-        self.installation = InstallationParts(core, refresh_facts=self.host.fact_keeper.refresh_soon)
+        self.keys = keys = KeyComponents(core)
+        self.host = HostComponents(core)
+        self.installation = InstallationComponents(core, refresh_facts=self.host.fact_keeper.refresh_soon)
         caught_up, conditions, secrets = cluster.view.caught_up, self.host.conditions, keys.secrets
-        urls = UserUrls(config.allowed_targets, self._leads_to_apps)
+        urls = UserUrls(config.allowed_targets, self._is_app_port)
         agent_config = AgentConfig(
-            offline_start_after_s=config.offline_start_after_s, parallel_starts=starts_for(core.facts.cpu_cores)
+            offline_start_after_s=config.offline_start_after_s,
+            parallel_starts=choose_parallel_starts(core.facts.cpu_cores),
         )
         tracing = Tracing(core, secrets)
 
-        self.network: NetworkParts = NetworkParts(
+        self.network: NetworkComponents = NetworkComponents(
             core,
             membership,
             conditions,
@@ -105,17 +106,17 @@ class Parts:
             ping_daemon=cluster.ping,
             drained=lambda task_id: self.proxy.drain.wait(task_id),
         )
-        self.certificates = CertificateParts(core, keys.data_keys, keys.member_keys, secrets)
-        self.images: ImageParts = ImageParts(
+        self.certificates = CertificateComponents(core, keys.data_keys, keys.member_keys, secrets)
+        self.images: ImageComponents = ImageComponents(
             core, keys.logins, conditions, caught_up, parallel_pulls=agent_config.parallel_pulls
         )
-        self.pipelines = PipelineParts(core, self.images, conditions, secrets, urls, caught_up)
+        self.pipelines = PipelineComponents(core, self.images, conditions, secrets, urls, caught_up)
         token_key = TokenKeys(cluster.view.agreed_cluster, keys.member_keys).current
-        self.proxy = ProxyParts(
+        self.proxy = ProxyComponents(
             core, self.network.traffic, self.certificates, secrets, conditions, caught_up, token_key
         )
-        self.addresses = AddressParts(core, self.proxy.driver, caught_up)
-        self.containers: ContainerParts = ContainerParts(
+        self.addresses = AddressComponents(core, self.proxy.driver, caught_up)
+        self.containers: ContainerComponents = ContainerComponents(
             core,
             membership,
             caught_up,
@@ -130,23 +131,23 @@ class Parts:
         )
         self.images.connect_backups(core, keys.logins, self.containers.repositories)
         self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway)
-        keeper = VolumeKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
+        keeper = VolumeController(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
         self._keep_volumes = partial(keeper.run, safe_mode=config.safe_mode)
         self._growth = ReplicaGrowth(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes)
-        self._reboots = RebootKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
-        self._machine = Machine(
+        self._reboots = RebootController(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
+        self._machine = MachineRebooter(
             core.fsm, core.nodes, daemon=core.boot_id, command=config.reboot_command, safe_mode=config.safe_mode
         )
-        self.cloud = CloudParts(
+        self.cloud = CloudComponents(
             core, secrets, cluster.view.agreed_cluster, keys.member_keys, urls, membership, caught_up
         )
 
         figures = make_metrics(core, membership, cluster, self.network, self.containers, self.images, self.proxy)
-        self.exports = ExportParts(
+        self.exports = ExportComponents(
             core, tracing, figures.render, self.containers.local, secrets, urls, caught_up, cluster.quorum
         )
         figures.add("network", collect_address_metrics(self.addresses.holder.list_held))
-        figures.add("health", of_exports(self.exports.on_nodes.here))
+        figures.add("health", collect_export_metrics(self.exports.on_nodes.here))
         deps = make_api_deps(
             core,
             membership,
@@ -180,7 +181,9 @@ class Parts:
             store_images=lambda repository, versions: store_images(repository, self.images.content, versions),
             add_project=add_project,
         )
-        self._recovery = RecoveryParts(core, self.containers.repositories.open, self.images.content, keys.member_keys)
+        self._recovery = RecoveryComponents(
+            core, self.containers.repositories.open, self.images.content, keys.member_keys
+        )
         self._backup_driver = BackupDriver(backup_deps, core.leader_proposer, LeaderRaft(core.raft))
         self._owner_watcher = OwnerWatcher(core.fsm, core.leader_proposer, LeaderRaft(core.raft), wall_s=clock.now_s)
         self._reference_watcher = ReferenceWatcher(
@@ -211,7 +214,7 @@ class Parts:
             ),
             lambda: sync_proxies(core.nodes, core.fsm.state),
         )
-        self._verify_driver = VerifyDriver(
+        self._verify_driver = RestoreTestDriver(
             self.api.services,
             core.leader_proposer,
             LeaderRaft(core.raft),
@@ -219,7 +222,7 @@ class Parts:
             check_newest,
         )
         self._deploy_driver = DeployDriver(
-            self.api.services, core.leader_proposer, LeaderRaft(core.raft), LastLines(self.containers.gateway)
+            self.api.services, core.leader_proposer, LeaderRaft(core.raft), LogTailReader(self.containers.gateway)
         )
         self.upgrader = Upgrader(
             core.fsm,
@@ -231,49 +234,49 @@ class Parts:
             get_public_key_pin=lambda: None if tls is None else tls.public_key_pin(),
         )
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         """Return the components that start before the API, in start order."""
         return [
             # Start first: if the previous daemon was killed, its volume leases are about to expire.
-            Part("fences", partial(self.containers.fences.run, self.containers.agent), optional=False),
-            *self.cluster.list_parts(),
-            *self.network.list_early_parts(),
-            Part("agent", self.containers.agent.run),
-            *self.host.list_parts(),
-            *self.installation.list_parts(),
-            *self.network.list_parts(),
-            Part("orchestrator", self.orchestrator.run),
-            Part("stack-deploys", self._deploy_driver.run),
-            Part("restores", self._restore_driver.run),
-            Part("restore-tests", self._verify_driver.run),
-            Part("volume-groups", self._keep_volumes, optional=False),
-            Part("replica-growth", self._growth.run),
-            Part("image-updates", self._image_watcher.run, outbound=True),
-            Part("stack-backups", self._backup_driver.run, outbound=True),
-            Part("owners", self._owner_watcher.run),
-            Part("reference-alerts", self._reference_watcher.run),
-            Part("misplaced-data-alerts", self._misplaced_data_watcher.run),
-            Part("reboots", self._reboots.run),
-            Part("reboot-command", self._machine.run),
-            *self.containers.list_parts(),
-            *self.certificates.list_parts(),
-            *self.images.list_parts(),
-            *self._recovery.list_parts(),
-            *self.pipelines.list_parts(),
-            *self.proxy.list_parts(),
-            *self.addresses.list_parts(),
-            *self.exports.list_parts(),
-            *self.cloud.list_parts(),
-            *self.keys.list_parts(),
-            Part("upgrade", self.upgrader.run, optional=False),
+            Component("fences", partial(self.containers.fences.run, self.containers.agent), optional=False),
+            *self.cluster.list_components(),
+            *self.network.list_early_components(),
+            Component("agent", self.containers.agent.run),
+            *self.host.list_components(),
+            *self.installation.list_components(),
+            *self.network.list_components(),
+            Component("orchestrator", self.orchestrator.run),
+            Component("stack-deploys", self._deploy_driver.run),
+            Component("restores", self._restore_driver.run),
+            Component("restore-tests", self._verify_driver.run),
+            Component("volume-groups", self._keep_volumes, optional=False),
+            Component("replica-growth", self._growth.run),
+            Component("image-updates", self._image_watcher.run, outbound=True),
+            Component("stack-backups", self._backup_driver.run, outbound=True),
+            Component("owners", self._owner_watcher.run),
+            Component("reference-alerts", self._reference_watcher.run),
+            Component("misplaced-data-alerts", self._misplaced_data_watcher.run),
+            Component("reboots", self._reboots.run),
+            Component("reboot-command", self._machine.run),
+            *self.containers.list_components(),
+            *self.certificates.list_components(),
+            *self.images.list_components(),
+            *self._recovery.list_components(),
+            *self.pipelines.list_components(),
+            *self.proxy.list_components(),
+            *self.addresses.list_components(),
+            *self.exports.list_components(),
+            *self.cloud.list_components(),
+            *self.keys.list_components(),
+            Component("upgrade", self.upgrader.run, optional=False),
         ]
 
-    def _leads_to_apps(self, port: int, ipv6: bool) -> bool:
+    def _is_app_port(self, port: int, ipv6: bool) -> bool:
         """Return whether this node has opened the TCP port for apps, on IPv6 if `ipv6` is set and otherwise on IPv4."""
         return self.network.mesh.has_opened(port, ipv6) or self.proxy.has_opened(port)
 
 
-def _make_orchestrator(core: NodeCore, cluster: ClusterParts, containers: ContainerGateway) -> Orchestrator:
+def _make_orchestrator(core: NodeCore, cluster: ClusterComponents, containers: ContainerGateway) -> Orchestrator:
     config = core.config
     return Orchestrator(
         OrchestratorDeps(
@@ -284,7 +287,7 @@ def _make_orchestrator(core: NodeCore, cluster: ClusterParts, containers: Contai
             members=cluster.members,
             ping=cluster.ping,
             cpu_times=CpuCounters(core.nodes),
-            last_lines=LastLines(containers),
+            last_lines=LogTailReader(containers),
         ),
         OrchestratorConfig(
             lost_after_s=config.lost_after_s,

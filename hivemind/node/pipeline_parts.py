@@ -11,10 +11,10 @@ from consensus.queries.image_policy import list_policies
 from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 from hivemind.node.core import NodeCore
-from hivemind.node.image_parts import ImageParts
+from hivemind.node.image_parts import ImageComponents
 from hivemind.node.secret_reader import SecretReader
 from hivemind.node.stack_deploys import StackDeploys
-from runtime.data_mounts.memory_folder import folder_of_node
+from runtime.data_mounts.memory_folder import node_memory_folder
 from runtime.engine.docker.engine import DockerEngine
 from runtime.node.conditions import NodeConditions
 from runtime.pipelines.logs import READ_LOG, RunLogs
@@ -23,15 +23,15 @@ from runtime.pipelines.poller import POLL_ONCE, PipelinePoller
 from runtime.pipelines.poster import Poster
 from runtime.pipelines.runner import PipelineRunner, record_progress
 from runtime.pipelines.tools import Tools
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 from runtime.user_urls import UserUrls
 
 
-class PipelineParts:
+class PipelineComponents:
     def __init__(
         self,
         core: NodeCore,
-        images: ImageParts,
+        images: ImageComponents,
         conditions: NodeConditions,
         secrets: SecretReader,
         urls: UserUrls,
@@ -48,16 +48,16 @@ class PipelineParts:
         self._poller = PipelinePoller(fsm, tools, core.proposer, caught_up)
         core.nodes.serve(POLL_ONCE, self._poller.poll_once)
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         return [
-            Part("pipelines", self._runner.run, outbound=True),
-            Part("pipeline-polling", self._poller.run, outbound=True),
+            Component("pipelines", self._runner.run, outbound=True),
+            Component("pipeline-polling", self._poller.run, outbound=True),
         ]
 
 
 def _tools(
     core: NodeCore,
-    images: ImageParts,
+    images: ImageComponents,
     logs: RunLogs,
     conditions: NodeConditions,
     secrets: SecretReader,
@@ -81,7 +81,7 @@ def _tools(
     return Tools(
         node_id=core.node_id,
         folder=core.config.data_dir / "pipelines",
-        memory=folder_of_node(core.identity.cluster_id, f"{core.node_id}-pipelines"),
+        memory=node_memory_folder(core.identity.cluster_id, f"{core.node_id}-pipelines"),
         workspaces=engine.workspaces if isinstance(engine, DockerEngine) and core.engine_is_local else None,
         pulls=images.pulls,
         builder=images.builder,

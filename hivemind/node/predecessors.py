@@ -11,14 +11,14 @@ from pathlib import Path
 import structlog
 import trio
 
-from hivemind.node.lockfile import daemon_of
+from hivemind.node.lockfile import find_daemon_pid
 from runtime.addresses import remains, vrrp
-from runtime.data_mounts.memory_folder import MemoryFolder, folder_of_node, usual_path
+from runtime.data_mounts.memory_folder import MemoryFolder, default_path, node_memory_folder
 from runtime.proxy.haproxy import Haproxy
 
 log = structlog.get_logger()
 
-_SILENT_S = 10.0
+_LEASE_ABANDONED_S = 10.0
 """A lease file older than this is abandoned: a running daemon rewrites its address lease every second."""
 
 
@@ -28,7 +28,7 @@ async def end_predecessors(data_dir: Path, cluster_id: str, node_id: str, previo
     These are the nodes that used `data_dir` before and, if `previous_cluster` is given, that cluster's stopped nodes.
     Other nodes on this machine may only be restarting, so their processes are left alone. Errors are logged.
     """
-    own = folder_of_node(cluster_id, f"proxy-{node_id}").path
+    own = node_memory_folder(cluster_id, f"proxy-{node_id}").path
     try:
         for folder in await trio.to_thread.run_sync(_list_folders, "????????????-proxy-*"):
             cluster, _, name = folder.name.split("-", 2)
@@ -48,7 +48,7 @@ async def end_predecessors(data_dir: Path, cluster_id: str, node_id: str, previo
 
 
 def _list_folders(pattern: str) -> list[Path]:
-    return sorted(usual_path("").glob(pattern))
+    return sorted(default_path("").glob(pattern))
 
 
 def _is_replaced(requests: Path, data_dir: Path, *, is_restored: bool) -> bool:
@@ -57,9 +57,9 @@ def _is_replaced(requests: Path, data_dir: Path, *, is_restored: bool) -> bool:
     `requests` is the proxy's access log, which is two levels below its node's data directory.
     """
     former = requests.parent.parent
-    return former == data_dir.resolve() or (is_restored and daemon_of(former) is None)
+    return former == data_dir.resolve() or (is_restored and find_daemon_pid(former) is None)
 
 
 def _is_abandoned(folder: Path) -> bool:
     lease = folder / vrrp.LEASE_FILE
-    return lease.exists() and time.time() - lease.stat().st_mtime > _SILENT_S
+    return lease.exists() and time.time() - lease.stat().st_mtime > _LEASE_ABANDONED_S

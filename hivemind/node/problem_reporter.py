@@ -14,7 +14,7 @@ from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.part_alerts import name_subject, split_subject
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -36,7 +36,7 @@ def plan(
     subjects = (split_subject(alert.topic[1]) for alert in state.list_alerts(_KIND))
     for name in sorted({name for owner, name in subjects if owner == node_id} | problems.keys()):
         subject = name_subject(node_id, name)
-        yield from match_alert(state, _KIND, subject, problems.get(name), clock.now_s(), refresh=refresh)
+        yield from reconcile_alert(state, _KIND, subject, problems.get(name), clock.now_s(), refresh=refresh)
 
 
 def _describe(node_id: str, event: str, reasons: Sequence[str]) -> Problem:

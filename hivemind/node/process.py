@@ -23,7 +23,7 @@ from consensus.model.network import OverlayMode
 from consensus.model.node import NodeFacts
 from consensus.raft import StorageError
 from hivemind.cluster import known_peers
-from hivemind.config import DaemonConfig, has_identity, redacted, unknown_variables
+from hivemind.config import DaemonConfig, has_identity, redact_settings, unknown_variables
 from hivemind.exception_groups import first_error
 from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.errors import StartupError
@@ -46,8 +46,8 @@ from membership import MembershipError
 from runtime import oom_scores
 from runtime.engine.errors import EngineError
 from runtime.network.dns.standby_keeper import end_standby, name_owner, socket_path
-from runtime.network.overlay.choice import Choice, choose
-from runtime.network.overlay.claim import Claim
+from runtime.network.overlay.choice import OverlayChoice, choose
+from runtime.network.overlay.claim import OverlayLock
 
 log = structlog.get_logger()
 
@@ -66,7 +66,7 @@ def run_daemon(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> 
         StartupError: the daemon cannot start or cannot continue. The message is written for the user.
     """
     threshold = logs.configure(level=config.log_level, fmt=config.log_format)
-    if config.advertise == LOOPBACK and (before := address_before(config.data_dir)):
+    if config.advertise == LOOPBACK and (before := find_previous_address(config.data_dir)):
         trio.run(await_network, config.bind, before)
         config = read_again()
     reload = signals.SettingsReload(config, read_again, threshold)
@@ -95,7 +95,7 @@ def convert_startup_errors() -> Iterator[None]:
         raise StartupError(str(first_error(known))) from group
 
 
-def address_before(data_dir: Path) -> str:
+def find_previous_address(data_dir: Path) -> str:
     """Return the address at which nodes on other machines last knew this node, or "" if there are no such nodes."""
     memory = engine_memory.load(data_dir)
     if memory is None or ip_address(memory.facts.address).is_loopback:
@@ -140,9 +140,9 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event, restart
     """
     for name in unknown_variables(os.environ):
         log.warning("unknown_setting", variable=name, expected="the variables that hivemind daemon --help names")
-    log.info("daemon_starting", version=VERSION, **_loggable(redacted(config)))
+    log.info("daemon_starting", version=VERSION, **_loggable(redact_settings(config)))
     engine = await find_engine(config)
-    claim = Claim()
+    claim = OverlayLock()
     try:
         overlay = await _choose_overlay(config, engine, claim)
         gather_facts = partial(facts.gather, config, overlay=overlay, version=VERSION)
@@ -204,13 +204,13 @@ async def _identity_unless_stopped(
     return identity
 
 
-async def _choose_overlay(config: DaemonConfig, engine: NodeEngine, claim: Claim) -> Choice:
+async def _choose_overlay(config: DaemonConfig, engine: NodeEngine, claim: OverlayLock) -> OverlayChoice:
     if engine.away is not None and config.overlay is not OverlayMode.OFF:
         # An unreachable engine cannot report where it runs, so assume that it runs where it did before.
         before = engine.away.facts
         if before.overlay is not OverlayMode.OFF and claim.take():
-            return Choice(config.overlay)
-        return Choice(OverlayMode.OFF, before.overlay_reason or "the engine does not respond yet")
+            return OverlayChoice(config.overlay)
+        return OverlayChoice(OverlayMode.OFF, before.overlay_reason or "the engine does not respond yet")
     chosen = await choose(
         config.overlay,
         engine=engine.info.name,

@@ -8,10 +8,10 @@ import trio
 
 from consensus.model.namespace import split
 from consensus.replica.state_machine import StateMachine
-from hivemind.node.certificate_parts import CertificateParts
+from hivemind.node.certificate_parts import CertificateComponents
 from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
-from runtime.data_mounts.memory_folder import folder_of_node
+from runtime.data_mounts.memory_folder import node_memory_folder
 from runtime.network.dial import Dialer
 from runtime.network.nft.compiler import local_overlay
 from runtime.node.conditions import NodeConditions
@@ -22,16 +22,16 @@ from runtime.proxy.gate import ResponseGate
 from runtime.proxy.observer import DomainObserver
 from runtime.proxy.prober import Prober
 from runtime.proxy.sync import SYNC_PROXY
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 from runtime.volumes.mirrors.barrier import Barrier
 
 
-class ProxyParts:
+class ProxyComponents:
     def __init__(
         self,
         core: NodeCore,
         fsm: StateMachine,
-        certificates: CertificateParts,
+        certificates: CertificateComponents,
         secrets: SecretReader,
         conditions: NodeConditions,
         caught_up: Callable[[], Awaitable[None]],
@@ -50,7 +50,7 @@ class ProxyParts:
             node_id=node_id,
             fsm=fsm,
             dialer=Dialer(node_id, core.channel),
-            folder=folder_of_node(core.identity.cluster_id, f"proxy-{node_id}"),
+            folder=node_memory_folder(core.identity.cluster_id, f"proxy-{node_id}"),
             requests=requests,
             bind=config.bind,
             api=certificates.answers_at,
@@ -72,17 +72,17 @@ class ProxyParts:
         core.nodes.serve(SYNC_PROXY, lambda _: self.driver.sync())
         self.figures = self.driver.figures
         """Metrics of the requests to apps."""
-        self.drain = RequestDrain(core.nodes, lambda: core.fsm.state, self.driver.find_busy, self.driver.may_choose)
+        self.drain = RequestDrain(core.nodes, lambda: core.fsm.state, self.driver.find_busy, self.driver.may_route_to)
 
     def has_opened(self, port: int) -> bool:
         return port in self.driver.open_ports
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         return [
-            Part("proxy", self.driver.run),
-            Part("durable-responses", self._barrier.run),
-            Part("access-log", self._log.run),
-            Part("domain-observer", self._observer.run),
+            Component("proxy", self.driver.run),
+            Component("durable-responses", self._barrier.run),
+            Component("access-log", self._log.run),
+            Component("domain-observer", self._observer.run),
         ]
 
     async def remove(self) -> None:

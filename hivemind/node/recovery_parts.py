@@ -13,31 +13,31 @@ from hivemind.credentials.sealing import MemberKeys
 from hivemind.node.core import NodeCore
 from hivemind.orchestrator.leading import while_leading
 from hivemind.recovery import portable_settings, progress
-from hivemind.recovery.lost_images import LostImages
+from hivemind.recovery.lost_images import LostImageReloader
 from hivemind.recovery.state_backups import StateBackups
 from runtime.backups.checks import CHECK_BACKUPS
 from runtime.backups.repository.repository import Repository
 from runtime.registry.content import Content
-from runtime.supervision.supervisor import Part
+from runtime.supervision.supervisor import Component
 
 
-class RecoveryParts:
+class RecoveryComponents:
     def __init__(
         self, core: NodeCore, open_repository: Callable[[], Repository], content: Content, member_keys: MemberKeys
     ) -> None:
         self._fsm, self._raft = core.fsm, LeaderRaft(core.raft)
         settings = portable_settings.collect(core.config)
         self._backups = StateBackups(core.fsm, core.leader_proposer, open_repository, content, member_keys, settings)
-        self._images = LostImages(core.node_id, core.fsm, core.leader_proposer, open_repository, content)
+        self._images = LostImageReloader(core.node_id, core.fsm, core.leader_proposer, open_repository, content)
         self._checker = BackupChecker(core.fsm, core.leader_proposer, open_repository)
         core.nodes.serve(CHECK_BACKUPS, self._checker.request)
         core.channel.serve(progress.SERVICE, self._serve_progress)
 
-    def list_parts(self) -> list[Part]:
+    def list_components(self) -> list[Component]:
         return [
-            Part("state-backups", partial(while_leading, self._raft, self._backups.lead), outbound=True),
-            Part("backup-checks", partial(while_leading, self._raft, self._checker.lead), outbound=True),
-            Part("lost-images", partial(while_leading, self._raft, self._images.lead)),
+            Component("state-backups", partial(while_leading, self._raft, self._backups.lead), outbound=True),
+            Component("backup-checks", partial(while_leading, self._raft, self._checker.lead), outbound=True),
+            Component("lost-images", partial(while_leading, self._raft, self._images.lead)),
         ]
 
     async def _serve_progress(self, _peer: str, _body: object) -> object:

@@ -12,7 +12,7 @@ import structlog
 import trio
 
 from hivemind.config import ConfigError, DaemonConfig
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
 
@@ -41,7 +41,7 @@ class Restart:
             self._read_settings()
         except ConfigError as error:
             log.error("daemon_not_restarted", reason=str(error))
-            note_problem("daemon_not_restarted", str(error))
+            record_problem("daemon_not_restarted", str(error))
         else:
             self.requested.set()
 

@@ -10,8 +10,8 @@ import structlog
 import trio
 
 from hivemind.config import ConfigError, DaemonConfig
-from hivemind.observability.logs import Threshold
-from hivemind.settings import FIRST_START
+from hivemind.observability.logs import LevelFilter
+from hivemind.settings import FIRST_START_SETTINGS
 
 log = structlog.get_logger()
 
@@ -23,7 +23,7 @@ class SettingsReload:
     files need no signal, because `api_server/tls.py` watches them.
     """
 
-    def __init__(self, config: DaemonConfig, read: Callable[[], DaemonConfig], threshold: Threshold) -> None:
+    def __init__(self, config: DaemonConfig, read: Callable[[], DaemonConfig], threshold: LevelFilter) -> None:
         self._config = config
         self._read = read
         self._threshold = threshold
@@ -35,7 +35,7 @@ class SettingsReload:
             log.error("settings_not_reread", reason=str(error))
             return
         self._threshold.level = config.log_level
-        followed = {"log_level", "first_start", "is_address_automatic", *FIRST_START}
+        followed = {"log_level", "first_start", "is_address_automatic", *FIRST_START_SETTINGS}
         waiting = [
             name
             for name in DaemonConfig.__struct_fields__

@@ -29,5 +29,5 @@ def renew_if_expired(data_dir: Path, now_s: float) -> None:
         if offline.replay(data_dir / "raft").state.nodes.keys() == {identity.node_id}:
             offline.renew_certificate(data_dir, now_s)
             log.warning("certificate_expired", node=identity.node_id, action="renewed, because this is the only node")
-    except backup_file.PROBLEMS as error:
+    except backup_file.BACKUP_ERRORS as error:
         log.warning("certificate_not_renewed", reason=str(error))

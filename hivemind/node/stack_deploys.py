@@ -23,7 +23,7 @@ from api.http.errors import AuthenticationFailed, Conflict, PermissionDenied
 from api.resources.names import get_read_need
 from consensus import clock
 from consensus.apply.pipeline_run import runs_of
-from consensus.apply.rollout import is_only_watched
+from consensus.apply.rollout import is_only_monitoring
 from consensus.log.features import IGNORED_FILES, OBSERVED_SYNC, OWNERS, SECRET_REFERENCES, WHOLE_DEPLOYS
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
@@ -36,7 +36,7 @@ from consensus.queries import owners
 from consensus.queries.stack_deploys import find_open_deploy, list_deploys
 from consensus.queries.unresolved_references import OpenSecret
 from consensus.replica.state_machine import StateMachine
-from consensus.rights.access import SEE_ENV
+from consensus.rights.access import VIEW_ENV
 from consensus.store.state import State
 from hivemind.deploying.sops import KEY_VARIABLE
 from hivemind.from_checkout.start import COMMAND
@@ -49,7 +49,7 @@ from runtime.pipelines.tools import StepFailed
 
 log = structlog.get_logger()
 
-_MOST_TRIES = 8
+_MAX_ATTEMPTS = 8
 
 
 class StackDeploys:
@@ -70,7 +70,7 @@ class StackDeploys:
         """Raise `StepFailed` unless the stack's owner may still deploy it and read the secrets that it uses."""
         try:
             identity = identify_run(self._fsm.state, _make_claims(self._fsm.state, pipeline, run), clock.now_s())
-            identity.authorise_in(SEE_ENV, pipeline.namespace)
+            identity.authorise_in(VIEW_ENV, pipeline.namespace)
             if pipeline.spec.secrets:
                 identity.authorise_in(get_read_need("secrets"), pipeline.namespace)
         except AuthenticationFailed as error:
@@ -97,7 +97,7 @@ class StackDeploys:
         scratch = trio.Path(checkout).with_name("scratch")
         await scratch.mkdir()
         backoff = Backoff(first_s=2.0, last_s=60.0)
-        for tries in range(1, _MOST_TRIES + 1):
+        for tries in range(1, _MAX_ATTEMPTS + 1):
             await self._wait_for_rollouts(run, progress)
             self.check_owner(pipeline, run)
             settings = self._read_settings(pipeline.namespace)
@@ -121,7 +121,7 @@ class StackDeploys:
                     token=run_tokens.issue(_make_claims(self._fsm.state, pipeline, run), self.key),
                 )
                 progress.hide([request.token])
-                give_way = partial(self._give_way, run, progress, is_superseded)
+                give_way = partial(self._end_when_superseded, run, progress, is_superseded)
                 code, reason, paths = await run_deploy_process(
                     COMMAND, request, listener, self._to_api, progress, give_way
                 )
@@ -129,7 +129,7 @@ class StackDeploys:
                 await progress.watch(paths, is_whole=code == 0)
             if code == 0:
                 return
-            if code != TRY_AGAIN or tries == _MOST_TRIES:
+            if code != TRY_AGAIN or tries == _MAX_ATTEMPTS:
                 raise progress.failed(reason or f"the deploy process exited with code {code}")
             await progress.line(f"{reason}; trying again")
             await trio.sleep(backoff.next_s())
@@ -176,7 +176,7 @@ class StackDeploys:
             raise StepFailed("; ".join(f"{field}: {error}" for field, error in settings.unreadable.items()))
         return settings
 
-    async def _give_way(
+    async def _end_when_superseded(
         self, run: PipelineRun, progress: Progress, is_superseded: Callable[[], Awaitable[bool]]
     ) -> None:
         """Wait for a newer run of the pipeline, and then end this run, which is only waiting, as superseded.
@@ -253,7 +253,7 @@ def _list_blocking_rollouts(state: State, run: PipelineRun) -> list[str]:
     found = (state.find_deployment(app) for app in changing if app.spec.namespace == stack)
     active = (each for each in found if each is not None and each.status.active and each.id not in queued_behind)
     return [
-        each.id for each in active if each.status is not DeploymentStatus.PAUSED and not is_only_watched(state, each)
+        each.id for each in active if each.status is not DeploymentStatus.PAUSED and not is_only_monitoring(state, each)
     ]
 
 

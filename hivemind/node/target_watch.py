@@ -17,12 +17,12 @@ from consensus.encoding.timestamp import format_utc
 from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup import BackupSchedule
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.databases.catalog import Chunk, parse_entry
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 from runtime.volumes.backups.names import parse_name
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
@@ -63,7 +63,7 @@ def describe_sharing(schedule: BackupSchedule, at_s: float) -> Problem:
     return Problem(Severity.CRITICAL, f"volume/{schedule.spec.volume}", message)
 
 
-class TargetWatch:
+class BackupTargetWatch:
     """Checks the backup targets of this node's volumes at startup, after each backup, and periodically."""
 
     def __init__(
@@ -89,11 +89,11 @@ class TargetWatch:
             if trio.current_time() >= all_due_s:
                 due, all_due_s = sorted(schedules), trio.current_time() + CHECK_INTERVAL_S
             else:
-                due = [name for name, new in schedules.items() if _has_news(before.get(name, new), new)]
+                due = [name for name, new in schedules.items() if _has_changed(before.get(name, new), new)]
             before = schedules
             # Check sequentially, because each WAL listing uses memory.
             for name in due:
-                with contained(f"backup schedule {name}"):
+                with catch_and_report(f"backup schedule {name}"):
                     await self._check(name)
             with trio.move_on_at(all_due_s):
                 await self._fsm.wait_for_change(backup_schedules=schedules)
@@ -121,12 +121,12 @@ class TargetWatch:
             at_s = await trio.to_thread.run_sync(find_foreign_write, names, mark, since_s, clock.now_s())
         if name in self._fsm.state.backup_schedules:
             problem = None if at_s is None else describe_sharing(schedule, at_s)
-            await try_commands(self._proposer, match_alert(self._fsm.state, _KIND, name, problem, clock.now_s()))
+            await try_commands(self._proposer, reconcile_alert(self._fsm.state, _KIND, name, problem, clock.now_s()))
 
     async def _list_names(self, schedule: BackupSchedule) -> list[str]:
         stores = [self._backups.open_store(schedule.spec, folder=folder) for folder in ("", "wal")]
         return [each.name for store in stores for each in await store.stored()]
 
 
-def _has_news(before: BackupSchedule, now: BackupSchedule) -> bool:
+def _has_changed(before: BackupSchedule, now: BackupSchedule) -> bool:
     return (before.last_good, before.spec) != (now.last_good, now.spec)

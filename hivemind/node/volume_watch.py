@@ -13,11 +13,11 @@ from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.copy_record import is_pooled, live_id
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.queries.alerts import Problem, match_alert
-from consensus.queries.copy_records import find_live_copy, is_away, list_full_volumes
+from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed, list_full_volumes
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -35,7 +35,7 @@ REFRESH_S = 60.0
 FULL_ROOM, NEARLY_FULL_ROOM, RECOVERED_ROOM = 0.2, 2.0, 2.4
 """Thresholds for `Disk.room`. They correspond to 1 %, 10 % and 12 % free, capped at 1, 10 and 12 GiB."""
 _KIND = AlertKind.VOLUME_FULL
-_USERS_NAMED = 3
+_MAX_LISTED_APPS = 3
 
 
 def describe_space(
@@ -48,12 +48,12 @@ def describe_space(
     if disk.room >= (RECOVERED_ROOM if raised else NEARLY_FULL_ROOM):
         return None
     is_full = disk.room < FULL_ROOM
-    named = ", ".join(users[:_USERS_NAMED])
-    if len(users) > _USERS_NAMED:
-        named += f" and {len(users) - _USERS_NAMED} more"
+    named = ", ".join(users[:_MAX_LISTED_APPS])
+    if len(users) > _MAX_LISTED_APPS:
+        named += f" and {len(users) - _MAX_LISTED_APPS} more"
     # Without a quota the file system reports the whole disk. Quotas are rounded up to whole blocks.
     if volume.size_bytes is not None and abs(disk.total - volume.size_bytes) < 1 << 20:
-        update = f"hivemind volume update {in_command(volume.name, volume.namespace)}"
+        update = f"hivemind volume update {format_for_command(volume.name, volume.namespace)}"
         where = "within its size limit"
         step = f"raise the limit with `{update} --size SIZE`"
         if not pooled:
@@ -96,7 +96,7 @@ def plan(
             copy = find_live_copy(state, name, node_id)
             pooled = copy is not None and is_pooled(copy.engine_name)
             problem = describe_space(volume, node_id, users, disk, raised=alert is not None, pooled=pooled)
-        return match_alert(state, _KIND, subject, problem, clock.now_s(), refresh=refresh)
+        return reconcile_alert(state, _KIND, subject, problem, clock.now_s(), refresh=refresh)
 
     return collect("volume", sorted(disks), plan_volume)
 
@@ -133,7 +133,7 @@ class VolumeWatch:
             while True:
                 await trio.sleep(CHECK_INTERVAL_S)
                 state = self._fsm.state
-                if state.feature_level >= ALERT_KINDS_SINCE[_KIND] and not is_away(state, self._node_id):
+                if state.feature_level >= ALERT_KINDS_SINCE[_KIND] and not is_lost_or_removed(state, self._node_id):
                     await self._check(state, nursery)
 
     async def _check(self, state: State, nursery: trio.Nursery) -> None:
@@ -143,14 +143,14 @@ class VolumeWatch:
         writers = self._writers
         # A volume stays full when its app is stopped.
         raised = [name for name, node_id in list_full_volumes(state) if node_id == self._node_id]
-        await self._choose(state, {name: writers.get(name, []) for name in (*writers, *raised)})
+        await self._refresh_directories(state, {name: writers.get(name, []) for name in (*writers, *raised)})
         self._space.measure(state, nursery)
         refresh = trio.current_time() >= self._refresh_at_s
         if refresh:
             self._refresh_at_s = trio.current_time() + REFRESH_S
         await try_commands(self._proposer, plan(state, self._node_id, writers, self._space.disks, refresh=refresh))
 
-    async def _choose(self, state: State, watched: Mapping[str, Sequence[Task]]) -> None:
+    async def _refresh_directories(self, state: State, watched: Mapping[str, Sequence[Task]]) -> None:
         """Look up the volumes' directories in the engine, but only after a change that may have moved them."""
         causes = {
             name: (

@@ -14,7 +14,7 @@ from runtime.history.sampler import ReplicaUsage
 _LABELS = ("container", "app", "namespace")
 
 
-def of_usage(newest: Callable[[], Mapping[str, ReplicaUsage]]) -> Source:
+def collect_usage_metrics(newest: Callable[[], Mapping[str, ReplicaUsage]]) -> Source:
     """Return a metrics source for the latest usage sample, which is at most 15 s old."""
 
     def collect() -> Iterator[Metric]:

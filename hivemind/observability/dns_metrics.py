@@ -12,7 +12,7 @@ from hivemind.observability.metrics import Source, counter
 from runtime.network.dns.server import DnsCounters
 
 
-def of_names(counters: DnsCounters) -> Source:
+def collect_dns_metrics(counters: DnsCounters) -> Source:
     """Return a metrics source that reads the resolver's `counters` on every scrape."""
 
     def collect() -> Iterator[Metric]:

@@ -11,7 +11,7 @@ from api.interfaces.exports import ExportStatus
 from hivemind.observability.metrics import Source
 
 
-def of_exports(statuses: Callable[[], Iterable[ExportStatus]]) -> Source:
+def collect_export_metrics(statuses: Callable[[], Iterable[ExportStatus]]) -> Source:
     """Return a metrics source for the status of each export. Disabled exports are omitted."""
 
     def collect() -> Iterator[Metric]:

@@ -15,11 +15,11 @@ from structlog.processors import NAME_TO_LEVEL
 from runtime.container_access import LogLine
 from runtime.engine.log_notices import missing_lines
 
-OWN_LINES = 10_000
+MAX_BUFFERED_LINES = 10_000
 """The maximum number of lines buffered for export. Older lines are dropped, and a notice reports how many."""
 
 
-class Threshold:
+class LevelFilter:
     """A structlog processor that drops events below `level`, which may change while the daemon runs."""
 
     def __init__(self, level: str) -> None:
@@ -31,7 +31,7 @@ class Threshold:
         return event
 
 
-class OwnLines:
+class DaemonLogBuffer:
     """A structlog processor that buffers the daemon's recent events for log export, between `open` and `close`.
 
     Events may come from any thread.
@@ -39,7 +39,7 @@ class OwnLines:
 
     def __init__(self) -> None:
         self._level: int | None = None
-        self._lines: deque[tuple[str, LogLine]] = deque(maxlen=OWN_LINES)
+        self._lines: deque[tuple[str, LogLine]] = deque(maxlen=MAX_BUFFERED_LINES)
         self._missing = 0
         self._render = structlog.processors.JSONRenderer(default=str)
 
@@ -50,7 +50,7 @@ class OwnLines:
                 fields["exception"] = "".join(traceback.format_exception(error))
             text = self._render(_, method, fields)
             line = LogLine("stderr", time.time(), text.encode() if isinstance(text, str) else text)
-            self._missing += len(self._lines) == OWN_LINES
+            self._missing += len(self._lines) == MAX_BUFFERED_LINES
             self._lines.append((str(event.get("level", method)), line))
         return event
 
@@ -69,11 +69,11 @@ class OwnLines:
         return [("warning", missing_lines(missing, lines[0][1].timestamp_s)), *lines] if missing else lines
 
 
-own_lines = OwnLines()
+own_lines = DaemonLogBuffer()
 """The export buffer. It is global because structlog's configuration is."""
 
 
-class StandardError:
+class StderrLogger:
     """A stderr logger that drops lines it cannot write, and reports their number with the next line.
 
     A full disk or a closed terminal must not raise an error in the code that logs.
@@ -105,9 +105,9 @@ def rename_stack(_: object, __: str, event: structlog.typing.EventDict) -> struc
     return event
 
 
-def configure(*, level: str, fmt: str) -> Threshold:
+def configure(*, level: str, fmt: str) -> LevelFilter:
     """Configure structlog, and let standard library loggers print warnings and above."""
-    threshold, output = Threshold(level), StandardError()
+    threshold, output = LevelFilter(level), StderrLogger()
     renderer: structlog.typing.Processor = (
         structlog.processors.JSONRenderer()
         if fmt == "json"

@@ -9,7 +9,7 @@ import trio
 from msgspec import Struct
 
 BUCKETS_S = (0.001, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5)
-_CPU_READ_S = 0.002
+_CPU_READ_INTERVAL_S = 0.002
 
 
 class LagReport(Struct, frozen=True):
@@ -59,19 +59,19 @@ class LoopLag(trio.abc.Instrument):
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
         now_s = time.perf_counter()
         if now_s - self._began_s > BUCKETS_S[0]:
-            self._note(now_s - self._began_s)
+            self._record_slow_step(now_s - self._began_s)
         self._began_s, self._task = now_s, task
-        if now_s - self._cpu_read_at_s > _CPU_READ_S:
+        if now_s - self._cpu_read_at_s > _CPU_READ_INTERVAL_S:
             self._cpu_read_at_s = now_s
             self._cpu_s = time.thread_time()
 
     def before_io_wait(self, timeout: float) -> None:
         now_s = time.perf_counter()
         if now_s - self._began_s > BUCKETS_S[0]:
-            self._note(now_s - self._began_s)
+            self._record_slow_step(now_s - self._began_s)
         self._began_s, self._task = math.inf, None
 
-    def _note(self, step_s: float) -> None:
+    def _record_slow_step(self, step_s: float) -> None:
         """Record a slow step that `_task` has just finished."""
         if not self._counts or self._task is None:
             return

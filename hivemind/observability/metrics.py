@@ -18,7 +18,7 @@ from consensus.replica.state_machine import StateMachine
 from hivemind.observability.loop_lag import BUCKETS_S, LoopLag
 from runtime.images.cleaner import ImageCounts
 from runtime.node.node_vitals import NodeVitals
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 Source = Callable[[], Iterable[Metric]]
 
@@ -69,12 +69,12 @@ class _Families:
     def collect(self) -> Iterator[Metric]:
         for source in self._sources:
             metrics: list[Metric] = []
-            with contained("metrics"):
+            with catch_and_report("metrics"):
                 metrics += source()
             yield from metrics
 
 
-def of_nodes(fsm: StateMachine) -> Source:
+def collect_node_metrics(fsm: StateMachine) -> Source:
     """Return a metrics source for the cluster's node counts and this node's applied log index."""
 
     def collect() -> Iterator[Metric]:
@@ -88,7 +88,7 @@ def of_nodes(fsm: StateMachine) -> Source:
     return collect
 
 
-def of_containers(fsm: StateMachine) -> Source:
+def collect_container_metrics(fsm: StateMachine) -> Source:
     def collect() -> Iterator[Metric]:
         state = fsm.state
         yield gauge("container_count", "Number of containers managed by Hivemind", len(state.tasks))
@@ -99,7 +99,7 @@ def of_containers(fsm: StateMachine) -> Source:
     return collect
 
 
-def of_health(fsm: StateMachine) -> Source:
+def collect_health_metrics(fsm: StateMachine) -> Source:
     """Return a metrics source for container health and alert counts."""
 
     def collect() -> Iterator[Metric]:
@@ -115,12 +115,12 @@ def of_health(fsm: StateMachine) -> Source:
     return collect
 
 
-def of_scheduler(fsm: StateMachine) -> Source:
+def collect_scheduler_metrics(fsm: StateMachine) -> Source:
     def collect() -> Iterator[Metric]:
         state = fsm.state
         without_node = [task for task in state.tasks.values() if task.node_id is None and task.wanted]
         yield gauge("scheduler_waiting_count", "Containers that have no node yet", len(without_node))
-        lacking = sum(task.lacks_place for task in without_node)
+        lacking = sum(task.is_unschedulable for task in without_node)
         yield gauge("scheduler_unplaceable_count", "Containers that fit on no node", lacking)
         active = sum(deployment.status.active for deployment in state.deployments.values())
         yield gauge("scheduler_rollout_count", "Deployments in progress", active)
@@ -128,7 +128,7 @@ def of_scheduler(fsm: StateMachine) -> Source:
     return collect
 
 
-def of_vitals(newest: Callable[[], NodeVitals | None]) -> Source:
+def collect_machine_metrics(newest: Callable[[], NodeVitals | None]) -> Source:
     """Return a metrics source for this machine's CPU, memory and disk usage."""
 
     def collect() -> Iterator[Metric]:
@@ -156,7 +156,7 @@ def counts(name: str, about: str, label: str, values: Iterable[str]) -> Metric:
     return metric
 
 
-def of_raft(raft: RaftNode) -> Source:
+def collect_raft_metrics(raft: RaftNode) -> Source:
     """Return a metrics source for this node's Raft state."""
 
     def collect() -> Iterator[Metric]:
@@ -168,12 +168,12 @@ def of_raft(raft: RaftNode) -> Source:
         yield gauge("raft_last_leader_contact_seconds", "Time since the leader was heard", contact_s)
         yield gauge("raft_applied_index", "Log index up to which entries are applied here", raft.applied_index)
         if (figures := raft.metrics()) is not None:
-            yield from _of_raft_figures(figures)
+            yield from _list_raft_detail_metrics(figures)
 
     return collect
 
 
-def _of_raft_figures(figures: RaftMetrics) -> Iterator[Metric]:
+def _list_raft_detail_metrics(figures: RaftMetrics) -> Iterator[Metric]:
     yield counter("raft_elections", "Elections that this node began", figures.elections)
     yield counter("raft_proposals", "Entries proposed here while leading", figures.proposals)
     yield counter("raft_proposals_failed", "Proposals that were refused or not answered", figures.proposals_failed)
@@ -194,7 +194,7 @@ def _of_raft_figures(figures: RaftMetrics) -> Iterator[Metric]:
     yield lag
 
 
-def of_images(counts: ImageCounts) -> Source:
+def collect_image_metrics(counts: ImageCounts) -> Source:
     """Return a metrics source for the unused images that this node has removed."""
 
     def collect() -> Iterator[Metric]:
@@ -204,7 +204,7 @@ def of_images(counts: ImageCounts) -> Source:
     return collect
 
 
-def of_loop(lag: LoopLag) -> Source:
+def collect_loop_metrics(lag: LoopLag) -> Source:
     """Return a metrics source for how long task steps blocked the event loop."""
 
     def collect() -> Iterator[Metric]:
@@ -220,7 +220,7 @@ def of_loop(lag: LoopLag) -> Source:
     return collect
 
 
-def of_struct(prefix: str, about: str, snapshot: Callable[[], object]) -> Source:
+def collect_struct_metrics(prefix: str, about: str, snapshot: Callable[[], object]) -> Source:
     """Return a metrics source that exposes a Struct's numeric fields as gauges ``hivemind_<prefix>_<field>``."""
 
     def collect() -> Iterator[Metric]:
@@ -233,7 +233,7 @@ def of_struct(prefix: str, about: str, snapshot: Callable[[], object]) -> Source
     return collect
 
 
-def of_policies(counts: Callable[[], Mapping[tuple[str, str], int]]) -> Source:
+def collect_policy_metrics(counts: Callable[[], Mapping[tuple[str, str], int]]) -> Source:
     """Return a metrics source for the new connections that network policies allowed or rejected on this node."""
 
     def collect() -> Iterator[Metric]:

@@ -11,7 +11,7 @@ from hivemind.observability.metrics import Source
 from runtime.supervision.failures import Failures
 
 
-def collect_part_metrics(failures: Failures) -> Source:
+def collect_component_metrics(failures: Failures) -> Source:
     """Return a metrics source for each component's error count, and its number of currently failing units."""
 
     def collect() -> Iterator[Metric]:

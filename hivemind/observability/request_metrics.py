@@ -8,10 +8,10 @@ from prometheus_client.core import CounterMetricFamily
 from prometheus_client.metrics_core import Metric
 
 from hivemind.observability.metrics import Source
-from runtime.proxy.figures import CLASSES, Requests
+from runtime.proxy.figures import STATUS_CLASSES, RequestCounts
 
 
-def of_requests(totals: Callable[[], Mapping[tuple[str, str], Requests]]) -> Source:
+def collect_request_metrics(totals: Callable[[], Mapping[tuple[str, str], RequestCounts]]) -> Source:
     """Return a metrics source for the request totals by namespace and app, which are at most 15 s old."""
 
     def collect() -> Iterator[Metric]:
@@ -25,7 +25,7 @@ def of_requests(totals: Callable[[], Mapping[tuple[str, str], Requests]]) -> Sou
         received = CounterMetricFamily("hivemind_app_received_bytes", "Bytes from HTTP clients", labels=labels)
         sent = CounterMetricFamily("hivemind_app_sent_bytes", "Bytes to HTTP clients", labels=labels)
         for (namespace, app), total in totals().items():
-            for code, count in zip(CLASSES, total.answers, strict=True):
+            for code, count in zip(STATUS_CLASSES, total.answers, strict=True):
                 answered.add_metric((app, namespace, code), count)
             response.add_metric((app, namespace), total.response_s)
             received.add_metric((app, namespace), total.received_bytes)

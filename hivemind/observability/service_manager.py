@@ -16,7 +16,7 @@ import trio
 log = structlog.get_logger()
 
 LEAVING = "leaving the cluster"
-_ASK_TIMEOUT_S = 5.0
+_QUERY_TIMEOUT_S = 5.0
 
 
 def is_service() -> bool:
@@ -48,13 +48,13 @@ def delay_stop(status: str, seconds: float) -> None:
 
 async def is_machine_stopping() -> bool:
     """Return whether the machine is rebooting or powering off. False if systemd is absent or does not respond."""
-    return await _ask("is-system-running") == "stopping"
+    return await _query_systemctl("is-system-running") == "stopping"
 
 
 async def is_stopping_for_good() -> bool:
     """Return whether the daemon is being stopped by `systemctl stop` or a shutdown, rather than restarted."""
     # The columns are the job's number, its unit, its type and its state.
-    job = (await _ask("list-jobs", "--no-legend", "--full", "hivemind.service")).split()
+    job = (await _query_systemctl("list-jobs", "--no-legend", "--full", "hivemind.service")).split()
     return job[2:3] == ["stop"] or await is_machine_stopping()
 
 
@@ -63,15 +63,15 @@ async def is_main_process() -> bool:
 
     NOTIFY_SOCKET does not prove this, because every child of a service inherits it.
     """
-    return await _ask("show", "--property", "MainPID", "--value", "hivemind.service") == str(os.getpid())
+    return await _query_systemctl("show", "--property", "MainPID", "--value", "hivemind.service") == str(os.getpid())
 
 
-async def _ask(*arguments: str) -> str:
+async def _query_systemctl(*arguments: str) -> str:
     """Run systemctl and return its output, or "" if systemd is absent or does not respond."""
     if not is_service():
         return ""
     try:
-        with trio.fail_after(_ASK_TIMEOUT_S):
+        with trio.fail_after(_QUERY_TIMEOUT_S):
             # Ignore the exit status: `is-system-running` fails in every state except `running`.
             done = await trio.run_process(
                 ["systemctl", *arguments], capture_stdout=True, stderr=subprocess.DEVNULL, check=False

@@ -14,9 +14,9 @@ import trio
 from consensus.commands import AnnounceHolder, AnyCommand
 from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.node import NodeStatus, name_nodes
+from consensus.model.node import NodeStatus, format_node_ids
 from consensus.queries.addresses import list_candidates
-from consensus.queries.alerts import Problem, match_alert, resolve_alerts
+from consensus.queries.alerts import Problem, reconcile_alert, resolve_alerts
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -30,16 +30,16 @@ from runtime.peers.nodes import Nodes
 
 log = structlog.get_logger()
 
-LOOK_S = 2.0
-LASTING_S = 10.0
+POLL_INTERVAL_S = 2.0
+ALERT_DELAY_S = 10.0
 """How long a problem must persist before it raises an alert.
 
 The nodes respond at different moments, so a normal move can briefly look like no holder, or like two.
 """
 _KINDS = (AlertKind.ADDRESS_UNHELD, AlertKind.ADDRESS_CONTESTED)
-_REASONS = 3
+_MAX_REASONS = 3
 
-Answers = Mapping[str, Mapping[str, AddressStatus]]
+AddressStatuses = Mapping[str, Mapping[str, AddressStatus]]
 """Address statuses by node id and address. Nodes that did not respond are missing."""
 
 
@@ -53,7 +53,7 @@ class Observer:
     def __init__(self) -> None:
         self._since_s: dict[tuple[AlertKind, str], float] = {}
 
-    def plan(self, state: State, answers: Answers, now_s: float, wall_s: float) -> list[AnyCommand]:
+    def plan(self, state: State, answers: AddressStatuses, now_s: float, wall_s: float) -> list[AnyCommand]:
         """Return the commands for one round of responses. `wall_s` is Unix time."""
         rows, before, self._since_s = list_watched(state), self._since_s, {}
         commands: list[AnyCommand] = [*resolve_alerts(state, _KINDS, kept={row.address for row in rows})]
@@ -62,17 +62,17 @@ class Observer:
             holders = sorted(node_id for node_id, status in found.items() if status.held)
             if len(holders) == 1 and holders[0] != row.announced_at:
                 commands.append(AnnounceHolder(row.address, holders[0]))
-            for kind, message in _judge(state, row, found, holders):
+            for kind, message in _evaluate(state, row, found, holders):
                 problem = Problem(Severity.CRITICAL, f"address/{row.address}", message) if message else None
                 if problem is not None:
                     self._since_s[kind, row.address] = since_s = before.get((kind, row.address), now_s)
-                    if now_s - since_s < LASTING_S:
+                    if now_s - since_s < ALERT_DELAY_S:
                         continue
-                commands += match_alert(state, kind, row.address, problem, wall_s)
+                commands += reconcile_alert(state, kind, row.address, problem, wall_s)
         return commands
 
 
-def _judge(
+def _evaluate(
     state: State, row: FloatingAddress, found: Mapping[str, AddressStatus], holders: list[str]
 ) -> Iterator[tuple[AlertKind, str]]:
     """Yield (alert kind, message) for an address, with "" if the alert does not apply.
@@ -80,7 +80,7 @@ def _judge(
     A kind is omitted if the responses are inconclusive.
     """
     contested = (
-        f"nodes {name_nodes(holders)} hold floating address {row.address} simultaneously, so connections break. A"
+        f"nodes {format_node_ids(holders)} hold floating address {row.address} simultaneously, so connections break. A"
         " firewall may drop VRRP (IP protocol 112) between them, or they are not on the same LAN"
     )
     yield AlertKind.ADDRESS_CONTESTED, contested if len(holders) > 1 else ""
@@ -100,8 +100,10 @@ def _judge(
             " `hivemind node label NODE KEY=VALUE`",
         )
     elif not (silent and may_be_held):
-        reasons = [f"{node_id}: {each.problem}" for node_id, each in sorted(found.items()) if each.problem][:_REASONS]
-        reasons += [f"no response from {name_nodes(node.id for node in silent)}"] if silent else []
+        reasons = [f"{node_id}: {each.problem}" for node_id, each in sorted(found.items()) if each.problem][
+            :_MAX_REASONS
+        ]
+        reasons += [f"no response from {format_node_ids(node.id for node in silent)}"] if silent else []
         who = "no node that responds" if silent else "no node"
         why = "; ".join(reasons) or "keepalived is running, but has not taken it"
         yield (
@@ -133,15 +135,15 @@ class AddressWatch:
     async def _lead(self, term: int) -> None:
         observer = Observer()
         while True:
-            changed, answers = self._changes.watch(), await self._ask()
+            changed, answers = self._changes.watch(), await self._poll_nodes()
             commands = observer.plan(self._fsm.state, answers, trio.current_time(), self._wall_s())
             await try_commands(self._proposer, commands)
             if commands or list_watched(self._fsm.state):
-                await trio.sleep(LOOK_S)
+                await trio.sleep(POLL_INTERVAL_S)
             else:
                 await changed.wait()
 
-    async def _ask(self) -> Answers:
+    async def _poll_nodes(self) -> AddressStatuses:
         state, answers = self._fsm.state, dict[str, dict[str, AddressStatus]]()
 
         async def ask(node_id: str) -> None:

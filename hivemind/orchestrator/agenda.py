@@ -6,7 +6,7 @@ import heapq
 from collections.abc import Iterable
 
 
-class Agenda:
+class Timers:
     """A set of named timers, each with one due time in Unix seconds."""
 
     def __init__(self) -> None:

@@ -22,12 +22,12 @@ from consensus.model.autoscale import Autoscale, Autoscaled
 from consensus.model.task import Task
 from consensus.store.state import State
 from hivemind.orchestrator.cpu_use import CpuUse
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 DEFAULT_CORES = 1.0
 """The cores that `cpu_target` is a percentage of, if the app requests no CPU."""
-GROWTH = 2
-GROWTH_LEAST = 4
+MAX_GROWTH_FACTOR = 2
+MIN_GROWTH_STEP = 4
 """One step at most doubles the replica count or adds 4, whichever is more (Kubernetes' default policies)."""
 _ROUNDING = 1e-6
 
@@ -40,7 +40,7 @@ class Recommendation(Struct, frozen=True):
     reason: str = ""
 
 
-class _Watched(Struct):
+class _AppHistory(Struct):
     """One app's recommendation history, oldest first. It starts with the app's initial replica count."""
 
     created_at_s: float
@@ -65,7 +65,7 @@ class Autoscaling:
         self.use = CpuUse()
         self._touched: set[str] = set()
         self._names: set[str] = set()
-        self._watched: dict[str, _Watched] = {}
+        self._watched: dict[str, _AppHistory] = {}
 
     def touched(self, apps: Iterable[str]) -> None:
         """Record that these apps, or their tasks, have changed."""
@@ -83,22 +83,22 @@ class Autoscaling:
         self._touched.clear()
         return frozenset(self._names)
 
-    def look(self, state: State, now_s: float) -> None:
+    def check_once(self, state: State, now_s: float) -> None:
         """Record a recommendation for each app from the latest measurements. `now_s` is event loop time."""
         kept: set[str] = set()
         for name in self.apps(state):
-            with contained(f"app {name}"):
+            with catch_and_report(f"app {name}"):
                 app = state.apps[name]
                 tasks = measured_tasks(state, app)
                 kept.update(task.id for task in tasks)
-                watched = self._watch(app, now_s)
+                watched = self._get_history(app, now_s)
                 used = self.use.cores((task.id for task in tasks), now_s)
                 # Without measurements the recommendation is to change nothing.
                 new = recommend(app, used, now_s) or Recommendation(now_s, app.spec.replicas)
                 watched.add(new, max(_windows_s(app)))
         self.use.keep_only(kept)
 
-    def _watch(self, app: App, now_s: float) -> _Watched:
+    def _get_history(self, app: App, now_s: float) -> _AppHistory:
         """Return the app's history, resetting it if a user has changed the replica count.
 
         A manually set count thus holds for a whole window.
@@ -109,7 +109,7 @@ class Autoscaling:
             if watched.replicas == replicas or (ours and app.autoscaled != watched.autoscaled):
                 watched.replicas, watched.autoscaled = replicas, app.autoscaled
                 return watched
-        watched = _Watched(app.created_at_s, replicas, app.autoscaled, [Recommendation(now_s, replicas)])
+        watched = _AppHistory(app.created_at_s, replicas, app.autoscaled, [Recommendation(now_s, replicas)])
         self._watched[app.name] = watched
         return watched
 
@@ -121,7 +121,7 @@ class Autoscaling:
             autoscale, replicas = app.spec.autoscale, app.spec.replicas
             if watched is None or autoscale is None or watched.replicas != replicas:
                 continue
-            with contained(f"app {name}"):
+            with catch_and_report(f"app {name}"):
                 wanted = autoscale.within(stabilised(watched.recommendations, replicas, autoscale, now_s))
                 if wanted != replicas:
                     reason = (
@@ -161,7 +161,7 @@ def replicas_for(autoscale: Autoscale, target: float, replicas: int, measured: i
     at_most = used + unmeasured * target
     wanted = replicas
     if used > replicas * target * (1 + autoscale.tolerance):
-        wanted = min(_ceil(used / target), max(GROWTH * replicas, replicas + GROWTH_LEAST))
+        wanted = min(_ceil(used / target), max(MAX_GROWTH_FACTOR * replicas, replicas + MIN_GROWTH_STEP))
     elif at_most < replicas * target * (1 - autoscale.tolerance):
         wanted = _ceil(at_most / target)
     return autoscale.within(wanted)

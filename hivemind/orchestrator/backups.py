@@ -7,7 +7,7 @@ progress.
 
 from __future__ import annotations
 
-from consensus.apply.backup import obstacle
+from consensus.apply.backup import explain_blocker
 from consensus.commands import BeginBackup, EndBackup
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.node import NodeStatus
@@ -19,11 +19,11 @@ from consensus.queries.owners import explain_stop
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.volume_groups import awaits_pool_move
 from consensus.store.state import State
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 RETRY_FIRST_S = 60.0
-RETRY_MOST_S = 3600.0
-REPORT_S = 60.0
+RETRY_MAX_S = 3600.0
+REPORT_GRACE_S = 60.0
 """Grace period after a backup's timeout, in which its node can report the timeout itself."""
 _NEVER = float("inf")
 
@@ -32,7 +32,7 @@ def retry_at_s(schedule: BackupSchedule) -> float:
     """Return when to retry a failed backup, in Unix seconds, or infinity if the last one did not fail."""
     if schedule.last is None or not schedule.failures:
         return _NEVER
-    return schedule.last.ended_at_s + min(RETRY_MOST_S, RETRY_FIRST_S * 2.0 ** min(schedule.failures - 1, 10))
+    return schedule.last.ended_at_s + min(RETRY_MAX_S, RETRY_FIRST_S * 2.0 ** min(schedule.failures - 1, 10))
 
 
 def due_s(schedule: BackupSchedule) -> float:
@@ -50,7 +50,7 @@ def due_s(schedule: BackupSchedule) -> float:
 
 
 def compute_deadline_s(schedule: BackupSchedule, run: BackupRun) -> float:
-    return run.started_at_s + schedule.spec.timeout_s + REPORT_S
+    return run.started_at_s + schedule.spec.timeout_s + REPORT_GRACE_S
 
 
 class BackupWatch:
@@ -71,16 +71,16 @@ class BackupWatch:
         begun: set[str] = set()
         known, self._due = self._due, {}
         for name in sorted(state.backup_schedules):
-            with contained(f"backup schedule {name}"):
+            with catch_and_report(f"backup schedule {name}"):
                 schedule = state.backup_schedules[name]
                 before, at_s = known.get(name, (None, 0.0))
                 if before is not schedule:
                     at_s = due_s(schedule)
                 command: BeginBackup | EndBackup | None = None
                 if schedule.running is not None:
-                    command = _ended(state, schedule, schedule.running, wall_s)
+                    command = _plan_end(state, schedule, schedule.running, wall_s)
                 elif at_s <= wall_s and schedule.spec.volume not in begun:
-                    command = begin = _begun(state, schedule, wall_s)
+                    command = begin = _plan_begin(state, schedule, wall_s)
                     if begin is not None and not begin.skip:
                         begun.add(schedule.spec.volume)
                 if command is not None:
@@ -100,12 +100,12 @@ def explain_loss(state: State, schedule: BackupSchedule, run: BackupRun, wall_s:
     return ""
 
 
-def _ended(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float) -> EndBackup | None:
+def _plan_end(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float) -> EndBackup | None:
     error = explain_loss(state, schedule, run, wall_s)
     return EndBackup(name=schedule.name, number=run.number, error=error) if error else None
 
 
-def _begun(state: State, schedule: BackupSchedule, wall_s: float) -> BeginBackup | None:
+def _plan_begin(state: State, schedule: BackupSchedule, wall_s: float) -> BeginBackup | None:
     spec = schedule.spec
     instant_s = last_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s, wall_s)
     if stop := explain_stop(state, "backup-schedule", schedule.name, wall_s):
@@ -114,7 +114,7 @@ def _begun(state: State, schedule: BackupSchedule, wall_s: float) -> BeginBackup
         return None
     if schedule.run_now and not schedule.is_requested and instant_s is None and not _has_started(state, spec.volume):
         return None
-    reason = obstacle(state, schedule)
+    reason = explain_blocker(state, schedule)
     if not reason:
         return BeginBackup(name=schedule.name, number=schedule.next_number, scheduled_at_s=instant_s)
     # Skip the backup if its node was removed. Wait if the node is only lost, because it may return.

@@ -1,4 +1,4 @@
-"""Decides when to search for replicas to rebalance: after changes, but at most once per `LOOK_S`."""
+"""Decides when to search for replicas to rebalance: after changes, but at most once per `MIN_SEARCH_INTERVAL_S`."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from consensus.model.setting import section_of
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.mass_loss import pauses_rescheduling
-from hivemind.orchestrator.rebalancing import MOVE_TIMEOUT_S, under_way
+from hivemind.orchestrator.rebalancing import MOVE_TIMEOUT_S, list_moves_in_progress
 
-LOOK_S = 1.0
+MIN_SEARCH_INTERVAL_S = 1.0
 """The minimum time between two searches. A move takes about as long."""
 
 
@@ -34,9 +34,9 @@ class BalanceWatch:
         """Record that these apps, or their tasks, have changed."""
         self._touched.update(apps)
 
-    def look(self, state: State, now_s: float, wall_s: float) -> frozenset[str] | None:
+    def check_once(self, state: State, now_s: float, wall_s: float) -> frozenset[str] | None:
         """Return the apps whose distribution over the nodes must be checked, or None if no search is due."""
-        if under_way(state):
+        if list_moves_in_progress(state):
             return frozenset()
         if now_s < self._next_look_s or not self._has_changes(state, wall_s):
             return None
@@ -49,13 +49,13 @@ class BalanceWatch:
         self._looked_at = frozenset(name for name in self._touched if name in state.apps)
         self._touched.clear()
         self._basis, self._moves = _basis(state), state.moves
-        self._next_look_s, self._looked_wall_s = now_s + LOOK_S, wall_s
+        self._next_look_s, self._looked_wall_s = now_s + MIN_SEARCH_INTERVAL_S, wall_s
         return self._looked_at
 
     def deadlines_s(self, state: State, now_s: float, wall_s: float) -> list[float]:
         """Return when the next searches are due if nothing changes, in event loop time."""
-        if moves := under_way(state):
-            return [now_s + max(LOOK_S, move.began_at_s + MOVE_TIMEOUT_S - wall_s) for move in moves]
+        if moves := list_moves_in_progress(state):
+            return [now_s + max(MIN_SEARCH_INTERVAL_S, move.began_at_s + MOVE_TIMEOUT_S - wall_s) for move in moves]
         settled_s = [now_s + at_s - wall_s + 0.01 for at_s in self._settle_times_s(state) if at_s > wall_s]
         return [*settled_s, self._next_look_s] if self._has_changes(state, wall_s) else settled_s
 

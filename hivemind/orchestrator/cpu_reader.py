@@ -23,7 +23,7 @@ class CpuReader:
         self._wake = wake
         self._news = trio.Event()
 
-    def look(self) -> None:
+    def check_once(self) -> None:
         """Make an idle reader check again whether any app is autoscaled."""
         self._news.set()
 
@@ -37,7 +37,7 @@ class CpuReader:
                 continue
             began_s = trio.current_time()
             await self._read(fsm.state)
-            self._autoscaling.look(fsm.state, trio.current_time())
+            self._autoscaling.check_once(fsm.state, trio.current_time())
             self._wake()
             await trio.sleep(max(self._interval_s, trio.current_time() - began_s))
 
@@ -50,8 +50,8 @@ class CpuReader:
         with trio.move_on_after(READ_TIMEOUT_S):
             async with trio.open_nursery() as nursery:
                 for node_id, task_ids in by_node.items():
-                    nursery.start_soon(self._ask, node_id, task_ids)
+                    nursery.start_soon(self._read_node, node_id, task_ids)
 
-    async def _ask(self, node_id: str, task_ids: list[str]) -> None:
+    async def _read_node(self, node_id: str, task_ids: list[str]) -> None:
         readings = await self._deps.cpu_times(node_id, task_ids)
         self._autoscaling.use.note(readings, trio.current_time())

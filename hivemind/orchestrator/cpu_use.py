@@ -10,9 +10,9 @@ from runtime.engine.base import CpuTime
 
 WINDOW_S = 15.0
 """The window over which usage is averaged, as in Kubernetes' metrics server."""
-FRESH_S = 15.0
+MAX_READING_AGE_S = 15.0
 """Maximum age of a task's latest reading. Older readings are ignored."""
-SHORTEST_S = 0.5
+MIN_SAMPLE_SPAN_S = 0.5
 """The minimum time between two readings that are compared, because the counters advance in ticks."""
 
 
@@ -52,7 +52,7 @@ class CpuUse:
         known = {
             task_id: readings
             for task_id, readings in known.items()
-            if readings and now_s - readings[-1].heard_s <= FRESH_S and _rate(readings, 0.0) is not None
+            if readings and now_s - readings[-1].heard_s <= MAX_READING_AGE_S and _rate(readings, 0.0) is not None
         }
         since_s = max((readings[0].heard_s for readings in known.values()), default=0.0)
         rates = {task_id: _rate(readings, since_s) for task_id, readings in known.items()}
@@ -67,6 +67,6 @@ def _rate(readings: list[_Reading], since_s: float) -> float | None:
     """Return the mean usage in cores since `since_s`, or None if the readings are too close together."""
     first = next((reading.time for reading in readings if reading.heard_s >= since_s), None)
     last = readings[-1].time
-    if first is None or last.at_s - first.at_s < SHORTEST_S:
+    if first is None or last.at_s - first.at_s < MIN_SAMPLE_SPAN_S:
         return None
     return (last.cpu_s - first.cpu_s) / (last.at_s - first.at_s)

@@ -7,7 +7,7 @@ from consensus.queries.endings import list_awaited
 from consensus.store.state import State
 
 
-def waiting(state: State) -> dict[tuple[str, int], AwaitsApps]:
+def map_awaited_apps(state: State) -> dict[tuple[str, int], AwaitsApps]:
     """Return the apps that unplaced replicas are waiting for, by (app, revision). Others may be placed."""
     revisions = {(task.app, task.revision) for task in map(state.tasks.__getitem__, state.unplaced_task_ids)}
     return {key: AwaitsApps(tuple(awaited)) for key in revisions if (awaited := list_awaited(state, *key))}

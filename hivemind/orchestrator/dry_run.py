@@ -18,14 +18,14 @@ from consensus.store.state import State
 from hivemind.orchestrator import global_apps, placement, replicas
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.scheduler.place import Explained, explain_all
+from hivemind.orchestrator.scheduler.place import ExplainedPlacement, explain_all
 from hivemind.orchestrator.scheduler.snapshot import pending_tasks, take_snapshot
 
 
 class DryRun(Struct, frozen=True):
     """A dry run's placement of each replica, in slot order, and the ids of the tasks that it would preempt."""
 
-    replicas: list[Explained]
+    replicas: list[ExplainedPlacement]
     preempted: list[str]
 
 
@@ -47,7 +47,7 @@ def dry_run(
     draft = Draft(state, index=0, time_s=now_s, command_id=CommandId("dry-run", 1))
     draft.reach = reach
     if updates:
-        _make_way(draft, spec)
+        _remove_existing_app(draft, spec)
     outcome = apply_command(draft, DeployApp(spec))
     if not isinstance(outcome, Deployed):
         return outcome if isinstance(outcome, Refusal) else conflict(f"unexpected outcome of a deploy: {outcome}")
@@ -58,7 +58,7 @@ def dry_run(
         for step in missing:
             apply_command(draft, step)
     after = draft.state
-    tasks = [replace(pending, demand=pending.demand.hopeful()) for _, pending in pending_tasks(after)]
+    tasks = [replace(pending, demand=pending.demand.assume_unchecked_paths()) for _, pending in pending_tasks(after)]
     explained = explain_all(take_snapshot(after, tasks, node_metrics, ReservedCache()), tasks)
     by_task = {one.placement.task_id: one for one in explained}
     apply_command(draft, PlaceTasks([one.placement for one in explained]))
@@ -74,12 +74,14 @@ def dry_run(
 
 def place_replicas(draft: Draft, spec: AppSpec) -> list[Placement]:
     """Deploy a spec to the draft, and return each replica's placement, or an empty list if the spec is refused."""
-    _make_way(draft, spec)
+    _remove_existing_app(draft, spec)
     if not isinstance(outcome := apply_command(draft, DeployApp(spec)), Deployed):
         return []
     state = draft.state
     tasks = [
-        replace(each, demand=each.demand.hopeful()) for task, each in pending_tasks(state) if task.app == outcome.name
+        replace(each, demand=each.demand.assume_unchecked_paths())
+        for task, each in pending_tasks(state)
+        if task.app == outcome.name
     ]
     explained = explain_all(take_snapshot(state, tasks, NodeMetrics(), ReservedCache()), tasks)
     apply_command(draft, PlaceTasks([one.placement for one in explained]))
@@ -87,7 +89,7 @@ def place_replicas(draft: Draft, spec: AppSpec) -> list[Placement]:
     return [Placement(task.id, task.node_id, task.placement_message) for task in placed]
 
 
-def _make_way(draft: Draft, spec: AppSpec) -> None:
+def _remove_existing_app(draft: Draft, spec: AppSpec) -> None:
     """Remove the app named like `spec` and its tasks from the draft. Its volumes stay on their nodes."""
     name = find_or_make_key(map_namespaces(draft.state, *WORKLOADS), spec.namespace, spec.name)
     if name in draft.state.apps:
@@ -96,7 +98,7 @@ def _make_way(draft: Draft, spec: AppSpec) -> None:
             draft.delete_task(task)
 
 
-def explain_homeless(state: State, node_id: str) -> dict[str, str]:
+def explain_unreschedulable(state: State, node_id: str) -> dict[str, str]:
     """Return, by app, why replicas could not be rescheduled if this node were lost. Their data is ignored."""
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1))
     draft.put_node(replace(state.nodes[node_id], status=NodeStatus.LOST))
@@ -104,7 +106,9 @@ def explain_homeless(state: State, node_id: str) -> dict[str, str]:
     apply_command(draft, RescheduleTasks([task.id for task in moving if not task.has_completed]))
     after = draft.state
     tasks = [
-        replace(each, demand=each.demand.hopeful()) for task, each in pending_tasks(after) if task.id not in state.tasks
+        replace(each, demand=each.demand.assume_unchecked_paths())
+        for task, each in pending_tasks(after)
+        if task.id not in state.tasks
     ]
     placements = (
         one.placement for one in explain_all(take_snapshot(after, tasks, NodeMetrics(), ReservedCache()), tasks)

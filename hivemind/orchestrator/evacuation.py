@@ -17,15 +17,15 @@ def plan(state: State, config: OrchestratorConfig, wall_s: float) -> list[Evacua
     """
     if not any(node.schedulable for node in state.nodes.values()):
         return []
-    return [EvacuateNode(node.id) for node in _due(state) if wall_s >= _at_s(node, config)]
+    return [EvacuateNode(node.id) for node in _list_blocked_nodes(state) if wall_s >= _evacuation_time_s(node, config)]
 
 
 def due_at_s(state: State, config: OrchestratorConfig) -> float:
     """Return when the next node must be evacuated, in Unix seconds, or infinity for never."""
-    return min((_at_s(node, config) for node in _due(state)), default=float("inf"))
+    return min((_evacuation_time_s(node, config) for node in _list_blocked_nodes(state)), default=float("inf"))
 
 
-def _due(state: State) -> Iterator[Node]:
+def _list_blocked_nodes(state: State) -> Iterator[Node]:
     for _, node in sorted(state.nodes.items()):
         # Skip unreachable nodes: they could not confirm that a replica has stopped, and their replicas may be serving
         # well.
@@ -34,6 +34,6 @@ def _due(state: State) -> Iterator[Node]:
             yield node
 
 
-def _at_s(node: Node, config: OrchestratorConfig) -> float:
+def _evacuation_time_s(node: Node, config: OrchestratorConfig) -> float:
     assert node.obstacle is not None
     return node.obstacle.since_s + config.restart_grace_s

@@ -19,15 +19,17 @@ from consensus.queries.progress import list_new_tasks
 from consensus.store.state import State
 from hivemind.orchestrator.deps import LastLines
 from hivemind.orchestrator.job_alerts import find_failed_attempt
-from runtime.container_access import LINES, shortened
+from runtime.container_access import LINES, truncate_log_tail
 
-REPLICAS = 3
+MAX_REPORTED_REPLICAS = 3
 READ_TIMEOUT_S = 2.0
 _ALERT_LINES, _ALERT_LINE_LENGTH = 3, 200
 
 
 async def with_failed_replicas(command: AdvanceDeployment, state: State, last_lines: LastLines) -> AdvanceDeployment:
-    """Attach the last log lines of up to `REPLICAS` failing replicas to a command that fails a deployment."""
+    """Attach the last log lines of up to `MAX_REPORTED_REPLICAS` failing replicas to a command that fails a
+    deployment.
+    """
     deployment = state.deployments.get(command.deployment_id)
     app = None if deployment is None else state.apps.get(deployment.app)
     known = features.FIELDS_SINCE[AdvanceDeployment, "failed_replicas"] <= state.feature_level
@@ -37,7 +39,7 @@ async def with_failed_replicas(command: AdvanceDeployment, state: State, last_li
     if not failing and (ended := find_failed_dependency(state, app.name, deployment.new_revision)):
         failing = [ended]
     failing.sort(key=lambda task: (not task.failing, task.slot, task.id))
-    lines = await read_last_lines(failing[:REPLICAS], last_lines)
+    lines = await read_last_lines(failing[:MAX_REPORTED_REPLICAS], last_lines)
     replicas = [
         FailedReplica(
             container_id=task.id,
@@ -45,7 +47,7 @@ async def with_failed_replicas(command: AdvanceDeployment, state: State, last_li
             message=task.message,
             last_lines=lines.get(task.id, []),
         )
-        for task in failing[:REPLICAS]
+        for task in failing[:MAX_REPORTED_REPLICAS]
     ]
     return replace(command, failed_replicas=tuple(replicas))
 
@@ -55,7 +57,7 @@ async def read_last_lines(tasks: Iterable[Task], last_lines: LastLines) -> dict[
     lines: dict[str, list[str]] = {}
 
     async def read(task: Task) -> None:
-        lines[task.id] = shortened(list(await last_lines(task, LINES)))
+        lines[task.id] = truncate_log_tail(list(await last_lines(task, LINES)))
 
     with trio.move_on_after(READ_TIMEOUT_S):
         async with trio.open_nursery() as nursery:

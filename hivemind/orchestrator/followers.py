@@ -10,10 +10,10 @@ from collections.abc import Iterable
 from consensus.commands import RestartApp
 from consensus.queries.followed_apps import list_followed, must_restart
 from consensus.store.state import State
-from runtime.supervision.containment import collect, contained
+from runtime.supervision.containment import catch_and_report, collect
 
 
-class Followers:
+class DependentRestarts:
     """Caches the restart dependencies of apps, so that changes to unrelated apps need no search."""
 
     def __init__(self) -> None:
@@ -24,7 +24,7 @@ class Followers:
         changed = frozenset(changed)
         for name in changed:
             self._followed.pop(name, None)
-            with contained(f"app {name}"):
+            with catch_and_report(f"app {name}"):
                 app = state.apps.get(name)
                 if app is not None and app.spec.depends_on and (followed := list_followed(app.spec)):
                     self._followed[name] = frozenset(followed)

@@ -16,7 +16,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.host_access import is_open_to_roles
 from consensus.model.node import Node, NodeStatus
-from consensus.model.workload import intolerable
+from consensus.model.workload import has_untolerated_taint
 from consensus.queries.isolation_needs import may_run_on
 from consensus.store.state import State
 from hivemind.orchestrator import mass_loss
@@ -29,13 +29,13 @@ def plan(state: State, names: Iterable[str]) -> list[PlaceGlobalApp]:
         app = state.apps.get(name)
         if app is None or not app.spec.is_global:
             continue
-        fitting = [] if name in state.stopped_apps else _fitting(state, app, paused=paused)
+        fitting = [] if name in state.stopped_apps else _list_eligible_nodes(state, app, paused=paused)
         if set(fitting) != set(app.places.values()):
             commands.append(PlaceGlobalApp(name, fitting))
     return commands
 
 
-def _fitting(state: State, app: App, *, paused: bool) -> list[str]:
+def _list_eligible_nodes(state: State, app: App, *, paused: bool) -> list[str]:
     spec = _next_spec(state, app)
     try:
         terms = parse_affinity(spec.node_affinity or "")
@@ -86,14 +86,14 @@ def _next_spec(state: State, app: App) -> AppSpec:
 
 
 def _may_stay(node: Node, spec: AppSpec, terms: Iterable[Term]) -> bool:
-    if node.draining or intolerable(node.taints, spec.tolerations, ("NoExecute",)):
+    if node.draining or has_untolerated_taint(node.taints, spec.tolerations, ("NoExecute",)):
         return False
     labels = affinity_labels(node)
     return all(term.holds(labels) for term in terms)
 
 
 def _may_begin(node: Node, spec: AppSpec) -> bool:
-    return node.schedulable and not intolerable(node.taints, spec.tolerations, ("NoSchedule",))
+    return node.schedulable and not has_untolerated_taint(node.taints, spec.tolerations, ("NoSchedule",))
 
 
 def _is_waited_for(node: Node, awaited: Container[str | None]) -> bool:

@@ -11,10 +11,10 @@ import math
 from consensus.queries.endings import is_stopped
 from consensus.queries.stop_order import find_ending_dependents
 from consensus.store.state import State
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 
-class HeldStops:
+class DeferredStops:
     """Tracks the apps whose stop is deferred. The deadlines derive from the state, so a new leader keeps them."""
 
     def __init__(self) -> None:
@@ -30,7 +30,7 @@ class HeldStops:
         names, self._until_s = changed.union(self._until_s), {}
         for name in names:
             if name in state.stopped_apps:
-                with contained(f"app {name}"):
+                with catch_and_report(f"app {name}"):
                     if wall_s < (until_s := _compute_end_s(state, name)):
                         self._until_s[name] = until_s
         return names.difference(self._until_s)

@@ -7,7 +7,7 @@ from consensus.model.deployment import Deployment, Move
 from consensus.model.run import JobRunStatus
 from consensus.store.state import State
 
-KEPT = 5
+KEPT_DEPLOYMENTS = 5
 """Number of finished deployments per app whose hook runs, and thus their logs, are kept."""
 
 Advance = tuple[Move, str]
@@ -37,8 +37,8 @@ def after_hook(state: State, deployment: Deployment, name: str, then: Advance) -
     return then if deployment.strategy.failure_action == "continue" else (Move.FAIL, failure)
 
 
-def forgotten(state: State) -> list[ForgetRuns]:
-    """Return a command that prunes the hook runs of all but each app's newest `KEPT` deployments."""
+def plan_pruning(state: State) -> list[ForgetRuns]:
+    """Return a command that prunes the hook runs of all but each app's newest `KEPT_DEPLOYMENTS` deployments."""
     by_app: dict[str, list[Deployment]] = {}
     stale: list[str] = []
     for owner in state.run_ids_by_owner:
@@ -50,6 +50,6 @@ def forgotten(state: State) -> list[ForgetRuns]:
             by_app.setdefault(deployment.app, []).append(deployment)
     for deployments in by_app.values():
         deployments.sort(key=lambda deployment: (-deployment.created_at_s, deployment.id))
-        stale += (deployment.id for deployment in deployments[KEPT:])
+        stale += (deployment.id for deployment in deployments[KEPT_DEPLOYMENTS:])
     run_ids = sorted(run.id for owner in stale for run in state.list_runs(owner) if run.status.finished)
     return [ForgetRuns(run_ids)] if run_ids else []

@@ -12,10 +12,10 @@ from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
 from consensus.model.image_scan import scan_key
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.image_policy import describe_findings, filter_findings, list_images, list_policies
 from consensus.store.state import State
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 _KIND = AlertKind.VULNERABLE_IMAGE
 
@@ -25,10 +25,10 @@ def plan(state: State, apps: Collection[str], wall_s: float) -> list[RaiseAlert 
     commands: list[RaiseAlert | ResolveAlert] = []
     raised = {alert.topic[1] for alert in state.list_alerts(_KIND)}
     for name in sorted({*apps, *raised}):
-        with contained(f"app {name}"):
+        with catch_and_report(f"app {name}"):
             app = state.apps.get(name)
             problem = None if app is None else _problem(state, app, wall_s)
-            commands += match_alert(state, _KIND, name, problem, wall_s)
+            commands += reconcile_alert(state, _KIND, name, problem, wall_s)
     return commands
 
 

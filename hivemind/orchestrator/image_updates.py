@@ -20,9 +20,9 @@ from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.image import pinned
 from consensus.model.image_update import ImageCheck, NewImage
-from consensus.model.namespace import in_command
+from consensus.model.namespace import format_for_command
 from consensus.model.quantity import duration_s
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.image_policy import list_policies
 from consensus.queries.image_updates import list_due_images, list_new_images, list_watched
 from consensus.replica.attempts import try_command
@@ -30,15 +30,15 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from hivemind.orchestrator.agenda import Agenda
+from hivemind.orchestrator.agenda import Timers
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.container_access import GatewayError
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 log = structlog.get_logger()
 
-_LOOK_AGAIN_S = 2.0
+_POLL_INTERVAL_S = 2.0
 RETRY_S = 900.0
 """Retry interval after a failed check, unless the app's own interval is shorter.
 
@@ -81,21 +81,21 @@ class ImageWatcher:
         await while_leading(self._raft, lambda _term: self._lead())
 
     async def _lead(self) -> None:
-        agenda = ImageAgenda()
+        agenda = ImageCheckSchedule()
         while True:
             for name in agenda.take(self._fsm.state, self._wall_s()):
-                with contained(f"new images of app {name}"):
-                    await self._tend(name)
+                with catch_and_report(f"new images of app {name}"):
+                    await self._process_app(name)
                     for command in plan_alerts(self._fsm.state, name, self._wall_s()):
                         await self._try(command)
                     agenda.note(self._fsm.state, name, self._wall_s())
                 await trio.lowlevel.checkpoint()
             if agenda.next_s < math.inf or self._fsm.state.image_checks:
-                await trio.sleep(_LOOK_AGAIN_S)
+                await trio.sleep(_POLL_INTERVAL_S)
             else:
                 await self._fsm.wait_for_change(**agenda.select_inputs())
 
-    async def _tend(self, name: str) -> None:
+    async def _process_app(self, name: str) -> None:
         state = self._fsm.state
         if name not in state.image_checks:
             return
@@ -103,7 +103,7 @@ class ImageWatcher:
         if is_due(app, check, self._wall_s()):
             found = await self._look_up(state, app)
             # Check related apps before any rollout, so that a migration and its app get their new images together.
-            for other in _list_companions(state, app) if _is_news(found, check) else ():
+            for other in _list_related_apps(state, app) if _has_new_digests(found, check) else ():
                 await self._try(await self._look_up(self._fsm.state, other))
             await self._try(found)
         elif due := list_due_images(state, app):
@@ -146,11 +146,11 @@ class ImageWatcher:
                     log.warning("image_not_scanned", image=new.image, reason=str(error))
 
 
-class ImageAgenda:
+class ImageCheckSchedule:
     """Tracks which apps need an image check or rollout, because of a relevant change or an expired timer."""
 
     def __init__(self) -> None:
-        self._due = Agenda()
+        self._due = Timers()
         self._seen = State()
         self._seen_s = -math.inf
 
@@ -188,15 +188,15 @@ class ImageAgenda:
         app, check, due_s = state.apps.get(name), state.image_checks.get(name), math.inf
         if app is not None and check is not None:
             has_work = is_due(app, check, wall_s) or list_due_images(state, app)
-            due_s = -math.inf if has_work else (check.checked_at_s or 0.0) + _find_pause_s(app, check)
+            due_s = -math.inf if has_work else (check.checked_at_s or 0.0) + _find_interval_s(app, check)
         self._due.note(name, -math.inf if plan_alerts(state, name, wall_s) else due_s)
 
 
-def _is_news(found: RecordImageCheck, before: ImageCheck) -> bool:
+def _has_new_digests(found: RecordImageCheck, before: ImageCheck) -> bool:
     return not {new.found.digest for new in found.images} <= {new.found.digest for new in before.images}
 
 
-def _list_companions(state: State, app: App) -> list[App]:
+def _list_related_apps(state: State, app: App) -> list[App]:
     """Return the namespace's other watched apps that share a tag or a direct dependency with `app`."""
     tags, needed = {image for image, _ in list_watched(state, app.spec)}, {each.app for each in app.spec.depends_on}
 
@@ -215,10 +215,10 @@ def is_due(app: App, check: ImageCheck, wall_s: float) -> bool:
     if check.checked_at_s is None or (check.problem and app.updated_at_s > check.checked_at_s):
         return True
     # A former leader's clock may have been far ahead.
-    return abs(wall_s - check.checked_at_s) >= _find_pause_s(app, check)
+    return abs(wall_s - check.checked_at_s) >= _find_interval_s(app, check)
 
 
-def _find_pause_s(app: App, check: ImageCheck) -> float:
+def _find_interval_s(app: App, check: ImageCheck) -> float:
     """Return the interval between checks of the app's tags, or infinity while checks are off."""
     updates = app.spec.image_updates
     if updates is None or app.rollout:
@@ -230,12 +230,12 @@ def plan_alerts(state: State, name: str, wall_s: float) -> list[RaiseAlert | Res
     """Return the commands that bring an app's alerts in line with its last image check."""
     problems = {
         kind: Problem(Severity.INFO if kind is AlertKind.NEW_IMAGE else Severity.WARNING, f"app/{name}", message)
-        for kind, message in (_list_news(state, state.apps[name]) if name in state.image_checks else ())
+        for kind, message in (_list_alert_messages(state, state.apps[name]) if name in state.image_checks else ())
     }
-    return [command for kind in _KINDS for command in match_alert(state, kind, name, problems.get(kind), wall_s)]
+    return [command for kind in _KINDS for command in reconcile_alert(state, kind, name, problems.get(kind), wall_s)]
 
 
-def _list_news(state: State, app: App) -> Iterator[tuple[AlertKind, str]]:
+def _list_alert_messages(state: State, app: App) -> Iterator[tuple[AlertKind, str]]:
     if problem := state.image_checks[app.name].problem:
         yield AlertKind.IMAGE_CHECK_FAILED, problem
     is_automatic = app.spec.image_updates is not None and app.spec.image_updates.mode == "auto"
@@ -243,7 +243,7 @@ def _list_news(state: State, app: App) -> Iterator[tuple[AlertKind, str]]:
     if waiting:
         news = ", ".join(f"{new.image} is now {new.found.digest}" for new in waiting)
         why = ", which the app has already tried or run" if is_automatic else ""
-        command = f"hivemind app update {in_command(app.name, app.spec.namespace)} --image {app.spec.image}"
+        command = f"hivemind app update {format_for_command(app.name, app.spec.namespace)} --image {app.spec.image}"
         is_own = any(new.image == app.spec.image for new in waiting)
         advice = f"; `{command}` rolls it out" if is_own else ""
         if STACK_LABEL in app.spec.labels and not is_automatic:

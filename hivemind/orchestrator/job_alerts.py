@@ -14,18 +14,18 @@ from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus, Run
 from consensus.model.schedule import next_due_s
 from consensus.model.task import Task, TaskState
-from consensus.queries.alerts import Problem, match_alert, resolve_alerts
+from consensus.queries.alerts import Problem, reconcile_alert, resolve_alerts
 from consensus.queries.job_dependencies import explain_hold
 from consensus.store.state import State
 
 _KIND = AlertKind.JOB_FAILED
 _RESOURCE = "job/"
-_FAILS_FROM = 2
+_MIN_FAILED_ATTEMPTS = 2
 """The number of failed attempts from which a run counts as failing.
 
 Waiting for the run to end would take ten minutes with the default retries.
 """
-_PATIENCE_S = 1800.0
+_OVERDUE_ALERT_DELAY_S = 1800.0
 """How long a due run may wait for the job's dependencies without an alert: longer than a slow migration."""
 
 
@@ -38,25 +38,25 @@ def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | Resolve
         headline = f"job {job.name} is overdue"
         message = f"{headline}: its new version {hold}; deploy a fix, or roll back"
         problem = Problem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=headline)
-        yield from match_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
+        yield from reconcile_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
         return
     run = _find_deciding_run(state, job)
     has_succeeded = run is not None and run.status is JobRunStatus.SUCCEEDED
     # Resolve the alert if the job has never run: it may have taken the name of a deleted job.
     if job.spec.schedule is None or job.next_number == 1 or has_succeeded:
-        yield from match_alert(state, _KIND, job.name, None, wall_s)
+        yield from reconcile_alert(state, _KIND, job.name, None, wall_s)
     elif run is not None:
         message = _describe(job, run)
         # `failed_replicas` appends the last log lines to this message when it is raised.
         problem = Problem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=message)
-        yield from match_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
+        yield from reconcile_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
 
 
 def compute_overdue_s(job: Job) -> float:
     """Return when a job that waits for its dependencies gets an alert, in Unix seconds; infinity for never."""
     if job.spec.schedule is None or job.spec.suspended:
         return float("inf")
-    return next_due_s(job.spec.schedule, job.spec.time_zone, job.scheduled_until_s) + _PATIENCE_S
+    return next_due_s(job.spec.schedule, job.spec.time_zone, job.scheduled_until_s) + _OVERDUE_ALERT_DELAY_S
 
 
 def is_raised(state: State, job: Job) -> bool:
@@ -82,7 +82,7 @@ def _find_deciding_run(state: State, job: Job) -> Run | None:
     for expected, run in zip(range(job.next_number - 1, 0, -1), reversed(state.list_runs(job.name)), strict=False):
         if run.number != expected:
             return None
-        if run.status in (JobRunStatus.SUCCEEDED, JobRunStatus.FAILED) or run.failures >= _FAILS_FROM:
+        if run.status in (JobRunStatus.SUCCEEDED, JobRunStatus.FAILED) or run.failures >= _MIN_FAILED_ATTEMPTS:
             return run
     return None
 

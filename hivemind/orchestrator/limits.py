@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
-from consensus.model.strategy import RollingUpdate, Simple, Strategy, amount
+from consensus.model.strategy import RollingUpdate, Simple, Strategy, resolve_replica_count
 from consensus.queries.progress import is_within_ratio
 from consensus.queries.singletons import is_singleton
 from consensus.store.state import State
@@ -53,11 +53,11 @@ def limits_of(state: State, app: App, deployment: Deployment | None) -> Limits:
     if isinstance(strategy, RollingUpdate):
         surge, unavailable = strategy.at_once(replicas)
         if app.spec.min_available is not None:
-            unavailable = min(unavailable, app.spec.replicas - app.spec.least_available)
+            unavailable = min(unavailable, app.spec.replicas - app.spec.min_available_count)
             # If no replica may be missing, only an additional one allows progress.
             surge = surge or (0 if unavailable else 1)
         return Limits(surge, unavailable, strategy.stop_first, give_way=back, accept_failing=accept)
-    return Limits(max(1, amount("25%", replicas, up=True)), 0, give_way=back, accept_failing=accept)
+    return Limits(max(1, resolve_replica_count("25%", replicas, up=True)), 0, give_way=back, accept_failing=accept)
 
 
 def _restarts_singleton(state: State, app: App) -> bool:

@@ -19,7 +19,7 @@ from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.members import MemberState
 from hivemind.orchestrator.observer import Evidence
 
-_LEAST_NODES = 2
+_MIN_LOST_NODES = 2
 """Losing one node is never a mass loss, even if it is half of the cluster: its tasks move immediately."""
 
 
@@ -40,7 +40,7 @@ def plan(
     if alert is None:
         lost = [node for node in nodes if node.status is NodeStatus.LOST and _age_s(node, wall_s) < config.settle_s]
         down, base = len(lost) + len(silent), len(lost) + len(staying)
-        if down < _LEAST_NODES or 3 * down <= base:
+        if down < _MIN_LOST_NODES or 3 * down <= base:
             return []
         return [
             raise_alert(

@@ -16,11 +16,11 @@ from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.log.features import DATA_HOLDS
 from consensus.model.alert import Severity
 from consensus.model.app_spec import AppSpec
-from consensus.model.misplaced_data import find_misplaced, has_referring_directory
+from consensus.model.misplaced_data import find_misplaced, has_secret_in_data_directory
 from consensus.model.mounts import DataMount
 from consensus.model.secret import SecretUnavailable
 from consensus.model.side_container import SideContainer
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.data_holds import KIND, advise_rescue, list_endangered_tasks
 from consensus.queries.unresolved_references import OpenSecret
 from consensus.replica.attempts import try_command
@@ -30,7 +30,7 @@ from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 log = structlog.get_logger()
 
@@ -68,10 +68,12 @@ class MisplacedDataWatcher:
         suspects: set[str] = set()
         while (state := self._fsm.state).feature_level < below_level:
             changed = (key for key in state.apps.diff(seen) if key in state.apps)
-            suspects.update(key for key in changed if has_referring_directory(state.apps[key].spec))
+            suspects.update(key for key in changed if has_secret_in_data_directory(state.apps[key].spec))
             suspects.update(alert.resource.removeprefix("app/") for alert in state.list_alerts(KIND))
             commands = [command for key in sorted(suspects) for command in self._plan(state, key)]
-            suspects = {key for key in suspects if key in state.apps and has_referring_directory(state.apps[key].spec)}
+            suspects = {
+                key for key in suspects if key in state.apps and has_secret_in_data_directory(state.apps[key].spec)
+            }
             seen, cluster = state.apps, state.cluster
             del state
             for command in commands:
@@ -82,9 +84,9 @@ class MisplacedDataWatcher:
 
     def _plan(self, state: State, key: str) -> list[RaiseAlert | ResolveAlert]:
         """Return the commands that update an app's alert. The alert is left alone if the app cannot be checked."""
-        with contained(f"app {key}"):
+        with catch_and_report(f"app {key}"):
             try:
-                return list(match_alert(state, KIND, key, self._inspect(state, key), self._wall_s()))
+                return list(reconcile_alert(state, KIND, key, self._inspect(state, key), self._wall_s()))
             except SecretUnavailable as error:
                 # For example, this node has not received the new key of a rotation yet.
                 log.info("data_directory_not_checked", app=key, reason=str(error))

@@ -26,7 +26,7 @@ SETTLE_S = 2.0
 _INF = float("inf")
 
 
-class DataWatch:
+class NewVersionWatch:
     """Plans these redeployments, examining only apps that changed or whose secrets and configs changed.
 
     Attributes:

@@ -31,7 +31,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     answers: bool = False
 
 
-class _Asked(Struct):
+class _PingState(Struct):
     """Ping results for one node since it came under suspicion. `status` is its status and `boot_id` then."""
 
     status: tuple[NodeStatus, str]
@@ -47,25 +47,25 @@ class Observer:
         self._config = config
         self._views: Mapping[str, MemberView] = {}
         self._since_s: dict[str, tuple[NodeStatus, float]] = {}
-        self._asked: dict[str, _Asked] = {}
+        self._asked: dict[str, _PingState] = {}
 
-    def look(self, nodes: Iterable[Node], views: Mapping[str, MemberView], now_s: float) -> frozenset[str]:
+    def check_once(self, nodes: Iterable[Node], views: Mapping[str, MemberView], now_s: float) -> frozenset[str]:
         """Update the observations, and return the ids of the suspected nodes, which must be pinged."""
         self._views = views
         since_s: dict[str, tuple[NodeStatus, float]] = {}
-        asked: dict[str, _Asked] = {}
+        asked: dict[str, _PingState] = {}
         for node in nodes:
             before = self._since_s.get(node.id)
             since_s[node.id] = before if before is not None and before[0] is node.status else (node.status, now_s)
-            if node.id != self._self_id and self._doubted(node, now_s - since_s[node.id][1]):
+            if node.id != self._self_id and self._is_suspected(node, now_s - since_s[node.id][1]):
                 status, known = (node.status, node.boot_id), self._asked.get(node.id)
                 # Restart the count on a status change, so that a daemon that has just returned is not blamed for its
                 # silence while it was down.
-                asked[node.id] = known if known is not None and known.status == status else _Asked(status, now_s)
+                asked[node.id] = known if known is not None and known.status == status else _PingState(status, now_s)
         self._since_s, self._asked = since_s, asked
         return frozenset(asked)
 
-    def _doubted(self, node: Node, in_status_s: float) -> bool:
+    def _is_suspected(self, node: Node, in_status_s: float) -> bool:
         view = self._views.get(node.id)
         if node.status is NodeStatus.READY:
             if view is None:
@@ -88,7 +88,7 @@ class Observer:
             asked.answered = False
 
     def evidence(self, now_s: float) -> dict[str, Evidence]:
-        """Return the observations of all nodes from the last `look`, by node id."""
+        """Return the observations of all nodes from the last `check_once`, by node id."""
         return {node_id: self._evidence(node_id, since_s, now_s) for node_id, (_, since_s) in self._since_s.items()}
 
     def _evidence(self, node_id: str, since_s: float, now_s: float) -> Evidence:

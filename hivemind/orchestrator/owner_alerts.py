@@ -13,7 +13,7 @@ import trio
 
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.ownership import OWNED_TABLES, DelegateKind
-from consensus.queries.alerts import Problem, match_alerts
+from consensus.queries.alerts import Problem, reconcile_alerts
 from consensus.queries.delegates import find_delegate, list_delegates
 from consensus.queries.owners import explain_stop, name_subject
 from consensus.queries.provider_users import find_lapse_s
@@ -24,10 +24,10 @@ from consensus.store.state import State
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 
-_RIGHTS = ("cluster", "users", "roles", "groups", "tenants", "api_keys", "provider_users", "login_providers")
+_PERMISSION_TABLES = ("cluster", "users", "roles", "groups", "tenants", "api_keys", "provider_users", "login_providers")
 """The tables that define permissions. After a change to one of them, every object must be rechecked."""
 _PAUSE_S = 0.5
-_LONGEST_WAIT_S = 3600.0
+_MAX_WAIT_S = 3600.0
 """Maximum sleep, because the wall clock may be changed relative to the event loop's clock."""
 Key = tuple[DelegateKind, str]
 
@@ -53,7 +53,9 @@ class OwnerWatcher:
         lapse_s, stopped = -math.inf, set[Key]()
         while True:
             state = self._fsm.state
-            if self._wall_s() >= lapse_s or any(getattr(state, name) is not inputs[name] for name in _RIGHTS):
+            if self._wall_s() >= lapse_s or any(
+                getattr(state, name) is not inputs[name] for name in _PERMISSION_TABLES
+            ):
                 lapse_s = _find_next_lapse_s(state, self._wall_s())
                 keys: Iterable[Key] = ((each.kind, each.key) for each in list_delegates(state))
             else:
@@ -61,12 +63,12 @@ class OwnerWatcher:
                 keys = stopped | {(row.kind, row.key) for row in rows if row is not None}
             stopped, is_settled = await self._match(state, keys)
             # Keep only these tables, because the loop may sleep for long, and must not pin a large table in memory.
-            inputs = {name: getattr(state, name) for name in (*_RIGHTS, "ownerships")}
+            inputs = {name: getattr(state, name) for name in (*_PERMISSION_TABLES, "ownerships")}
             # An edit may allow a stopped object to resume.
             inputs |= {table: getattr(state, table) for table in OWNED_TABLES.values() if stopped}
             del state, keys
             await trio.sleep(_PAUSE_S)
-            wait_s = math.inf if lapse_s == math.inf else min(max(0.0, lapse_s - self._wall_s()), _LONGEST_WAIT_S)
+            wait_s = math.inf if lapse_s == math.inf else min(max(0.0, lapse_s - self._wall_s()), _MAX_WAIT_S)
             with trio.move_on_after(wait_s if is_settled else 0):
                 await self._fsm.wait_for_change(**inputs)
 
@@ -82,7 +84,7 @@ class OwnerWatcher:
                 problems[AlertKind.OWNER_LOST, name_subject(kind, key)] = Problem(severity, delegate.resource, stop)
                 stopped.add((kind, key))
             await trio.lowlevel.checkpoint()
-        commands = list(match_alerts(state, [AlertKind.OWNER_LOST], problems, now_s))
+        commands = list(reconcile_alerts(state, [AlertKind.OWNER_LOST], problems, now_s))
         for command in commands:
             await try_command(self._proposer, command)
         return stopped, not commands

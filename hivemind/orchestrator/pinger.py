@@ -32,12 +32,14 @@ class Pinger:
 
     def plan(self, node_ids: frozenset[str]) -> dict[str, tuple[str, Work]]:
         """Return one ping loop per node, for `Workers` to run."""
-        return {node_id: (f"pings of node {node_id}", partial(self._ask, node_id)) for node_id in sorted(node_ids)}
+        return {
+            node_id: (f"pings of node {node_id}", partial(self._ping_forever, node_id)) for node_id in sorted(node_ids)
+        }
 
-    async def _ask(self, node_id: str) -> None:
+    async def _ping_forever(self, node_id: str) -> None:
         answered_before = False
         while True:
-            answered = await self._answers(node_id)
+            answered = await self._ping_once(node_id)
             if answered:
                 self._observer.answered(node_id, trio.current_time())
             else:
@@ -47,7 +49,7 @@ class Pinger:
             answered_before = answered
             await trio.sleep(self._config.ping_interval_s)
 
-    async def _answers(self, node_id: str) -> bool:
+    async def _ping_once(self, node_id: str) -> bool:
         with trio.move_on_after(self._config.ping_timeout_s):
             try:
                 await self._ping(node_id)

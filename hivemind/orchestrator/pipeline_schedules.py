@@ -11,7 +11,7 @@ from consensus.model.schedule import last_due_s, next_due_s
 from consensus.store import lookups
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from runtime.supervision.containment import Units, contained
+from runtime.supervision.containment import UnitErrorBoundary, catch_and_report
 
 _NEVER = float("inf")
 _RECENT_S = 60.0
@@ -24,7 +24,7 @@ class PipelineSchedules:
     def __init__(self) -> None:
         self._pipelines: Map[str, Pipeline] = Map()
         self._due: dict[str, tuple[Pipeline, float]] = {}
-        self._units = Units("pipeline")
+        self._units = UnitErrorBoundary("pipeline")
 
     @property
     def due_at_s(self) -> float:
@@ -34,10 +34,10 @@ class PipelineSchedules:
     def plan(self, state: State, wall_s: float) -> list[SchedulePipeline]:
         """Return the commands that start the runs that are due. `wall_s` is Unix time."""
         if state.pipelines is not self._pipelines:
-            self._look_at(state.pipelines)
+            self._update_due_times(state.pipelines)
         commands = []
         for name, (pipeline, at_s) in self._due.items():
-            with contained(f"pipeline {name}"):
+            with catch_and_report(f"pipeline {name}"):
                 triggers = pipeline.spec.trigger_config
                 if at_s <= wall_s and triggers.schedule is not None:
                     until_s = last_due_s(triggers.schedule, triggers.time_zone, pipeline.scheduled_until_s, wall_s)
@@ -48,7 +48,7 @@ class PipelineSchedules:
                         commands.append(SchedulePipeline(name=name, scheduled_at_s=due_s))
         return commands
 
-    def _look_at(self, pipelines: Map[str, Pipeline]) -> None:
+    def _update_due_times(self, pipelines: Map[str, Pipeline]) -> None:
         known, self._due, self._pipelines = self._due, {}, pipelines
         for name in sorted({*pipelines, *self._units.failed}):
             with self._units.guard(name):

@@ -20,16 +20,16 @@ from consensus.model.quantity import duration_s
 from consensus.queries.deadline import find_first_start_deadline_s
 from consensus.queries.first_start import describe_failed_start, find_proven_at_s
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.pipeline_turns import Turns
+from consensus.queries.pipeline_turns import TenantRunSlots
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from runtime.builds.places import choose_builders
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 RUNS_PER_NODE = 2
 """Maximum concurrent runs per node. Builds use all resources that they can get, and apps run there too."""
-MOST_ATTEMPTS = 3
+MAX_ATTEMPTS = 3
 WAIT_S = 600.0
 """How long a run waits for a capable node after the last one was lost."""
 _NEVER = float("inf")
@@ -45,24 +45,24 @@ def plan(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[_Decis
     commands: list[_Decision] = []
     due_s = _NEVER
     busy = Counter(run.node_id for run in state.pipeline_runs.values() if not run.status.ended and run.node_id)
-    previewing = {run.node_id for run in _current(state) if run.node_id and _is_preview(state, run)}
-    turns = Turns(state)
-    for run in _current(state):
-        with contained(f"pipeline {run.pipeline}"):
+    previewing = {run.node_id for run in _list_current_runs(state) if run.node_id and _is_preview(state, run)}
+    turns = TenantRunSlots(state)
+    for run in _list_current_runs(state):
+        with catch_and_report(f"pipeline {run.pipeline}"):
             if run.is_handed_over:
-                end, at_s = _deployed(state, run, wall_s, watch_s)
+                end, at_s = _check_deployment(state, run, wall_s, watch_s)
                 due_s = min(due_s, at_s)
                 commands += [] if end is None else [end]
             elif run.node_id and not _is_lost(state, run.node_id):
-                end, at_s = _late(state, run, wall_s)
+                end, at_s = _check_timeout(state, run, wall_s)
                 due_s = min(due_s, at_s)
                 commands += [] if end is None else [end]
             else:
-                if run.attempt >= MOST_ATTEMPTS:
-                    reason = f"{MOST_ATTEMPTS} nodes were lost during this run, the last one was {run.node_id}"
+                if run.attempt >= MAX_ATTEMPTS:
+                    reason = f"{MAX_ATTEMPTS} nodes were lost during this run, the last one was {run.node_id}"
                     commands.append(EndPipelineRun(run_id=run.id, attempt=run.attempt, reason=reason))
                     continue
-                node_id = _place(state, run, busy, previewing) if turns.may_begin(run) else ""
+                node_id = _choose_node(state, run, busy, previewing) if turns.may_begin(run) else ""
                 if node_id:
                     busy[node_id] += 1
                     previewing |= {node_id} if _is_preview(state, run) else set()
@@ -70,14 +70,14 @@ def plan(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[_Decis
                     commands.append(AssignPipelineRun(run_id=run.id, node_id=node_id))
                 elif reason := obstacle(state, run.namespace):
                     # A run that has started waits until its timeout, because its node may come back.
-                    until_s = _late_at_s(state, run) if run.attempt else _hopeless_at_s(state, run)
+                    until_s = _timeout_at_s(state, run) if run.attempt else _give_up_at_s(state, run)
                     due_s = min(due_s, until_s)
                     if wall_s >= until_s:
                         commands.append(_end(run, reason))
     return commands, due_s
 
 
-def _current(state: State) -> Iterator[PipelineRun]:
+def _list_current_runs(state: State) -> Iterator[PipelineRun]:
     """Yield the oldest unfinished run of each pipeline."""
     first: dict[str, PipelineRun] = {}
     for run in state.pipeline_runs.values():
@@ -86,9 +86,9 @@ def _current(state: State) -> Iterator[PipelineRun]:
     yield from sorted(first.values(), key=lambda run: (run.created_at_s, run.id))
 
 
-def _late(state: State, run: PipelineRun, wall_s: float) -> tuple[EndPipelineRun | None, float]:
+def _check_timeout(state: State, run: PipelineRun, wall_s: float) -> tuple[EndPipelineRun | None, float]:
     """Return (command, next check time) for a run's timeout. The command is None until the run has timed out."""
-    late_at_s = _late_at_s(state, run)
+    late_at_s = _timeout_at_s(state, run)
     if wall_s < late_at_s:
         return None, late_at_s
     timeout = state.pipelines[run.pipeline].spec.run_config.timeout
@@ -99,11 +99,11 @@ def _late(state: State, run: PipelineRun, wall_s: float) -> tuple[EndPipelineRun
     return _end(run, reason), _NEVER
 
 
-def _late_at_s(state: State, run: PipelineRun) -> float:
+def _timeout_at_s(state: State, run: PipelineRun) -> float:
     return run.steps[0].begun_at_s + duration_s(state.pipelines[run.pipeline].spec.run_config.timeout)
 
 
-def _hopeless_at_s(state: State, run: PipelineRun) -> float:
+def _give_up_at_s(state: State, run: PipelineRun) -> float:
     """Return when to fail a run that no node can execute. It waits indefinitely for maintenance and drains."""
     docker = docker_nodes(state, run.namespace)
     if any(node.status is NodeStatus.READY and node.obstacle is None for node in docker):
@@ -122,7 +122,7 @@ def _is_preview(state: State, run: PipelineRun) -> bool:
     return pipeline is not None and pipeline.preview_of is not None
 
 
-def _place(state: State, run: PipelineRun, busy: Counter[str], previewing: set[str]) -> str:
+def _choose_node(state: State, run: PipelineRun, busy: Counter[str], previewing: set[str]) -> str:
     """Choose the node with the pipeline's cache, or else the one with the fewest runs. Return "" if all are busy.
 
     `previewing` holds the nodes that are running a pull request preview. They get no second one, so that production
@@ -137,7 +137,9 @@ def _place(state: State, run: PipelineRun, busy: Counter[str], previewing: set[s
     return min(able, key=lambda node_id: (node_id != with_cache, busy[node_id], node_id), default="")
 
 
-def _deployed(state: State, run: PipelineRun, wall_s: float, watch_s: float) -> tuple[EndPipelineRun | None, float]:
+def _check_deployment(
+    state: State, run: PipelineRun, wall_s: float, watch_s: float
+) -> tuple[EndPipelineRun | None, float]:
     """Return (command, next check time) for a run in its deploy step.
 
     The command ends the run, and is None until the deployment has succeeded or failed.
@@ -157,10 +159,12 @@ def _deployed(state: State, run: PipelineRun, wall_s: float, watch_s: float) -> 
     if app is None:
         return _end(run, f"deploy: app {pipeline.app!r} was deleted"), _NEVER
     strategy = (pipeline.spec.deployment_config or PipelineDeployment()).strategy
-    return _serving(state, run, app, find_first_start_deadline_s(state, app, wall_s, strategy), wall_s, watch_s)
+    return _check_first_start(
+        state, run, app, find_first_start_deadline_s(state, app, wall_s, strategy), wall_s, watch_s
+    )
 
 
-def _serving(
+def _check_first_start(
     state: State, run: PipelineRun, app: App, deadline_s: float, wall_s: float, watch_s: float
 ) -> tuple[EndPipelineRun | None, float]:
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted]

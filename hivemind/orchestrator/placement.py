@@ -35,21 +35,21 @@ from consensus.queries.operations import find_task_conflict
 from consensus.queries.pool_moves import map_awaited_moves
 from consensus.queries.restores import is_task_held
 from consensus.queries.stranded import describe_stranded
-from consensus.queries.writers import find_contested_volume, follows_when_ready, map_blockers
+from consensus.queries.writers import find_contested_volume, map_blockers, places_successor_early
 from consensus.store.state import State
 from hivemind.orchestrator import dependencies
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
-from hivemind.orchestrator.scheduler.preempt import MadeRoom, make_room
+from hivemind.orchestrator.scheduler.preempt import Preemption, plan_preemptions
 from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot, pending_tasks, take_snapshot
 
-Request = tuple[Task, PendingTask]
+PlacementRequest = tuple[Task, PendingTask]
 """An unplaced task, and the scheduler's description of its requirements."""
 
 
-def basis(state: State) -> tuple[Any, ...]:
+def select_inputs(state: State) -> tuple[Any, ...]:
     """Return the tables that placement depends on. While they are the same objects, its decisions are the same."""
     anonymous = state.app_volumes, state.task_volumes
     data = state.volumes, state.backup_schedules, state.volume_groups, state.volume_policies, state.storage_pools
@@ -66,18 +66,18 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
     cache = ReservedCache() if cache is None else cache
     pending, commands = pending_tasks(state), list[PlaceTasks | RemoveTasks]()
     pending = [(task, wish) for task, wish in pending if not is_task_held(state, task)]
-    awaited_apps = dependencies.waiting(state)
+    awaited_apps = dependencies.map_awaited_apps(state)
     if awaited_apps:
         held = [_waiting(task, wait) for task, _ in pending if (wait := awaited_apps.get((task.app, task.revision)))]
-        commands += _place_tasks(state, [decision for decision in held if _is_news(state, decision)])
+        commands += _place_tasks(state, [decision for decision in held if _changes_message(state, decision)])
         pending = [(task, wish) for task, wish in pending if (task.app, task.revision) not in awaited_apps]
     if moving := map_awaited_moves(state, [task for task, _ in pending]):
         held = [_waiting(task, AwaitsMove(short(moving[task.id]))) for task, _ in pending if task.id in moving]
-        commands += _place_tasks(state, [decision for decision in held if _is_news(state, decision)])
+        commands += _place_tasks(state, [decision for decision in held if _changes_message(state, decision)])
         pending = [(task, wish) for task, wish in pending if task.id not in moving]
     if claims := {task.id: claim for task, _ in pending if (claim := find_task_conflict(state, task))}:
         held = [_waiting(state.tasks[key], AwaitsOperation(claim.describe())) for key, claim in claims.items()]
-        commands += _place_tasks(state, [decision for decision in held if _is_news(state, decision)])
+        commands += _place_tasks(state, [decision for decision in held if _changes_message(state, decision)])
         pending = [(task, wish) for task, wish in pending if task.id not in claims]
     if not pending:
         return commands
@@ -87,7 +87,7 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
         followers = [(task, wish) for task, wish in pending if task.id in writers]
         commands += _place_tasks(state, _follow_writers(state, snapshot, followers, writers))
         pending = [(task, wish) for task, wish in pending if task.id not in writers]
-    decisions, made = _place_or_make_room(state, snapshot, pending, cache)
+    decisions, made = _place_or_preempt(state, snapshot, pending, cache)
     commands += _place_tasks(state, decisions)
     # Older versions do not know the field `preempted_by`.
     names_cause = state.feature_level >= FIELDS_SINCE[RemoveTasks, "preempted_by"]
@@ -97,35 +97,36 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
     return commands
 
 
-def _place_or_make_room(
-    state: State, snapshot: Snapshot, pending: list[Request], cache: ReservedCache
-) -> tuple[list[Placement], list[MadeRoom]]:
+def _place_or_preempt(
+    state: State, snapshot: Snapshot, pending: list[PlacementRequest], cache: ReservedCache
+) -> tuple[list[Placement], list[Preemption]]:
     """Return the changed placement decisions for `pending`, and the preemptions for tasks that fit nowhere."""
-    waiting = [(task, wish) for task, wish in pending if awaits_room(task)]
+    waiting = [(task, wish) for task, wish in pending if awaits_capacity(task)]
     if waiting:
-        room_on = {room.task.id: room.node_id for room in make_room(state, waiting, snapshot.settings, cache)}
+        room_on = {room.task.id: room.node_id for room in plan_preemptions(state, waiting, snapshot.settings, cache)}
         pending = [(task, replace(wish, room_on=room_on.get(task.id))) for task, wish in pending]
     decided = _one_writer_each(state, pending, place(snapshot, [wish for _, wish in pending]))
     failed = [request for request, decision in decided if decision.node_id is None and decision.waits_for is None]
-    # Preempt only if this plan places nothing, because `make_room` does not see the capacity that new placements use.
+    # Preempt only if this plan places nothing, because `plan_preemptions` does not see the capacity that new placements
+    # use.
     settled = all(decision.node_id is None for _, decision in decided)
-    made = make_room(state, failed, snapshot.settings, cache) if settled else []
+    made = plan_preemptions(state, failed, snapshot.settings, cache) if settled else []
     awaited_rooms = {room.task.id: _waiting(room.task, AwaitsRoom(room.node_id)) for room in made}
     news = []
     for (task, wish), decision in decided:
         if decision.node_id is None:
-            decision = awaited_rooms.get(task.id) or _name_stranded_data(state, task, wish, decision)
+            decision = awaited_rooms.get(task.id) or _explain_stranded_data(state, task, wish, decision)
             if (wish.demand.bound_ports or wish.demand.host_ports) and decision.waits_for is None:
                 decision = _await_port(state, snapshot, task, wish) or decision
             if wish.demand.devices and decision.waits_for is None:
                 decision = _await_device(state, snapshot, task, wish) or decision
-            if not _is_news(state, decision) or (not settled and awaits_room(task)):
+            if not _changes_message(state, decision) or (not settled and awaits_capacity(task)):
                 continue
         news.append(decision)
     return news, made
 
 
-def _name_stranded_data(state: State, task: Task, wish: PendingTask, decision: Placement) -> Placement:
+def _explain_stranded_data(state: State, task: Task, wish: PendingTask, decision: Placement) -> Placement:
     """If the task is unplaced because its data's node is unavailable, report that instead of the other nodes."""
     if decision.node_id is not None or decision.waits_for is not None or not wish.demand.volumes:
         return decision
@@ -136,7 +137,7 @@ def _waiting(task: Task, wait: Wait) -> Placement:
     return Placement(task.id, message=sentence(wait, task.app), waits_for=wait)
 
 
-def _is_news(state: State, decision: Placement) -> bool:
+def _changes_message(state: State, decision: Placement) -> bool:
     """Return whether a decision changes the message of a task that stays unplaced."""
     return decision.message != state.tasks[decision.task_id].placement_message
 
@@ -148,10 +149,10 @@ def _place_tasks(state: State, decisions: list[Placement]) -> list[PlaceTasks]:
 
 
 def _one_writer_each(
-    state: State, pending: Iterable[Request], decisions: Iterable[Placement]
-) -> list[tuple[Request, Placement]]:
+    state: State, pending: Iterable[PlacementRequest], decisions: Iterable[Placement]
+) -> list[tuple[PlacementRequest, Placement]]:
     """Among new tasks that must not write to the same volume, place only the first, and make the others wait."""
-    allowed: list[tuple[Request, Placement]] = []
+    allowed: list[tuple[PlacementRequest, Placement]] = []
     writers: dict[tuple[str, str], list[Task]] = {}
     for (task, wish), decision in zip(pending, decisions, strict=True):
         if decision.node_id is not None and (written := state.resolve_spec(task).written_volumes):
@@ -167,7 +168,7 @@ def _one_writer_each(
 
 
 def _follow_writers(
-    state: State, snapshot: Snapshot, pending: Sequence[Request], writers: Mapping[str, Task]
+    state: State, snapshot: Snapshot, pending: Sequence[PlacementRequest], writers: Mapping[str, Task]
 ) -> list[Placement]:
     """Decide on tasks that must not start until another task has stopped writing to a volume.
 
@@ -183,12 +184,12 @@ def _follow_writers(
     decisions = place(replace(snapshot, reserved=reserved, held_devices=held), [wish for _, wish in pending])
     news = []
     for (task, wish), decision in zip(pending, decisions, strict=True):
-        writer, decision = writers[task.id], _name_stranded_data(state, task, wish, decision)
+        writer, decision = writers[task.id], _explain_stranded_data(state, task, wish, decision)
         # A task that needs devices cannot prepare its container until it is known which devices are free.
-        follows = decision.node_id == writer.node_id and follows_when_ready(state) and not wish.demand.devices
+        follows = decision.node_id == writer.node_id and places_successor_early(state) and not wish.demand.devices
         if decision.node_id is not None and not follows:
             decision = _waiting(task, AwaitsWriter(writer.id, find_contested_volume(state, task, writer)))
-        if decision.node_id is not None or _is_news(state, decision):
+        if decision.node_id is not None or _changes_message(state, decision):
             news.append(decision)
     return news
 
@@ -238,6 +239,6 @@ def _release_devices(state: State, snapshot: Snapshot, tasks: Iterable[Task]) ->
     return held
 
 
-def awaits_room(task: Task) -> bool:
+def awaits_capacity(task: Task) -> bool:
     """Return whether lower-priority tasks are being preempted to free capacity for this task."""
     return isinstance(task.wait, AwaitsRoom)

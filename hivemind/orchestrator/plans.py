@@ -46,24 +46,24 @@ from hivemind.orchestrator import (
     undo_copies,
     unisolated,
 )
-from hivemind.orchestrator.agenda import Agenda
+from hivemind.orchestrator.agenda import Timers
 from hivemind.orchestrator.autoscaling import Autoscaling
 from hivemind.orchestrator.backups import BackupWatch
 from hivemind.orchestrator.balance_watch import BalanceWatch
 from hivemind.orchestrator.changed_names import ChangedNames
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.followers import Followers
-from hivemind.orchestrator.held_stops import HeldStops
-from hivemind.orchestrator.new_versions import DataWatch
+from hivemind.orchestrator.followers import DependentRestarts
+from hivemind.orchestrator.held_stops import DeferredStops
+from hivemind.orchestrator.new_versions import NewVersionWatch
 from hivemind.orchestrator.observer import Observer
 from hivemind.orchestrator.pipeline_schedules import PipelineSchedules
-from hivemind.orchestrator.rewinding import Rewinding
+from hivemind.orchestrator.rewinding import ScheduleRewinder
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.scheduler.preempt import list_spared
+from hivemind.orchestrator.scheduler.preempt import list_preemption_exempt_tasks
 from hivemind.orchestrator.verifications import VerificationWatch
 from hivemind.orchestrator.waits import WaitWatch
-from runtime.supervision.containment import contained, leave_out_failing
+from runtime.supervision.containment import catch_and_report, leave_out_failing
 
 INF = float("inf")
 T = TypeVar("T")
@@ -76,7 +76,7 @@ SIZE_OF_APP = 10
 _Plan = TypeVar("_Plan")
 
 
-class Job(Struct, frozen=True):
+class ReconcilerCall(Struct, frozen=True):
     """One pending call of a reconciler.
 
     A large call runs in a worker thread while the round waits for it, so `make` must read only immutable values. `size`
@@ -88,7 +88,7 @@ class Job(Struct, frozen=True):
     make: Callable[[], Sequence[AnyCommand]]
 
 
-Stage = Callable[[State, float, float], Job | None]
+Stage = Callable[[State, float, float], ReconcilerCall | None]
 """Takes the state, the event loop time and Unix time. Returns None if the stage has nothing to examine."""
 
 
@@ -116,16 +116,16 @@ class Plans:
         self._changed = ChangedNames(
             (GLOBAL_APPS, JOBS, RUNS, ALERTS, REPLICAS, ROLLING, NEW_VERSIONS, IMAGE_ALERTS, FOLLOWERS)
         )
-        self._data = DataWatch()
-        self._following = Followers()
-        self._held_global_apps, self._held_replicas = HeldStops(), HeldStops()
+        self._data = NewVersionWatch()
+        self._following = DependentRestarts()
+        self._held_global_apps, self._held_replicas = DeferredStops(), DeferredStops()
         self._waiting_restarts: list[str] = []
-        self._agenda = Agenda()
+        self._agenda = Timers()
         self.autoscaling = Autoscaling()
         self._balance = BalanceWatch()
         self._backups_due = BackupWatch()
         self._verifications = VerificationWatch()
-        self._rewinding = Rewinding()
+        self._rewinding = ScheduleRewinder()
         self._waiting = WaitWatch()
         self._rollouts_due_at_s = INF
         self._pipelines_due_at_s = INF
@@ -208,128 +208,134 @@ class Plans:
 
     # -- nodes
 
-    def _liveness(self, state: State, now_s: float, wall_s: float) -> Job:
+    def _liveness(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall:
         evidence = self._observer.evidence(now_s)
-        return Job("liveness", 0, lambda: liveness.plan(state, evidence, self._config))
+        return ReconcilerCall("liveness", 0, lambda: liveness.plan(state, evidence, self._config))
 
-    def _features(self, state: State, now_s: float, wall_s: float) -> Job:
-        return Job("features", 0, lambda: features.plan(state))
+    def _features(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall:
+        return ReconcilerCall("features", 0, lambda: features.plan(state))
 
-    def _mass_loss(self, state: State, now_s: float, wall_s: float) -> Job:
+    def _mass_loss(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall:
         evidence = self._observer.evidence(now_s)
-        return Job("mass loss", 0, lambda: mass_loss.plan(state, evidence, self._config, wall_s))
+        return ReconcilerCall("mass loss", 0, lambda: mass_loss.plan(state, evidence, self._config, wall_s))
 
-    def _rescheduling(self, state: State, now_s: float, wall_s: float) -> Job:
-        return Job("rescheduling", 0, lambda: rescheduling.plan(state, wall_s))
+    def _rescheduling(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall:
+        return ReconcilerCall("rescheduling", 0, lambda: rescheduling.plan(state, wall_s))
 
-    def _evacuation(self, state: State, now_s: float, wall_s: float) -> Job:
+    def _evacuation(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall:
         self._evacuation_due_at_s = evacuation.due_at_s(state, self._config)
-        return Job("evacuation", 0, lambda: evacuation.plan(state, self._config, wall_s))
+        return ReconcilerCall("evacuation", 0, lambda: evacuation.plan(state, self._config, wall_s))
 
-    def _unisolated(self, state: State, now_s: float, wall_s: float) -> Job | None:
+    def _unisolated(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         if not any(node.condition(ConditionKind.NO_ISOLATION) for node in state.nodes.values() if node.conditions):
             return None
         node_metrics = self._node_metrics()
-        return Job("unisolated", len(state.nodes) + len(state.tasks), lambda: unisolated.plan(state, node_metrics))
+        return ReconcilerCall(
+            "unisolated", len(state.nodes) + len(state.tasks), lambda: unisolated.plan(state, node_metrics)
+        )
 
     # -- which replicas and runs are desired
 
     def _take_changed(self, stage: str, state: State) -> frozenset[str]:
         """Return the apps and jobs that changed since `stage` last ran, or that node changes may affect."""
         if state.nodes is not self._nodes:
-            self._changed.add(self._concerned_by_nodes(state))
+            self._changed.add(self._list_affected_by_nodes(state))
             self._nodes = state.nodes
         return self._changed.take(stage)
 
-    def _concerned_by_nodes(self, state: State) -> set[str]:
+    def _list_affected_by_nodes(self, state: State) -> set[str]:
         """Return the global apps, and the apps on nodes whose reasons for evicting tasks have changed."""
         names = set(state.get_members(lookups.APPS_BY_TRAIT, "global"))
         for node_id, node in state.nodes.items():
             before = self._nodes.get(node_id)
-            if before is not node and _repulsion(node) != (_NO_REPULSION if before is None else _repulsion(before)):
+            if before is not node and _eviction_reasons(node) != (
+                _NO_EVICTION_REASONS if before is None else _eviction_reasons(before)
+            ):
                 names |= {task.app for task in state.list_node_tasks(node_id)}
         return names
 
-    def _global_apps(self, state: State, now_s: float, wall_s: float) -> Job | None:
+    def _global_apps(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         changed = self._take_changed(GLOBAL_APPS, state)
         names = frozenset(name for name in changed if _is_global(state, name))
         names = self._held_global_apps.release(state, names, wall_s)
         size = len(state.nodes) * len(names)
         return _plan_each(GLOBAL_APPS, size, "app", names, partial(global_apps.plan, state))
 
-    def _autoscaling(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        return _decided("autoscaling", self.autoscaling.plan(state, now_s))
+    def _autoscaling(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
+        return _from_commands("autoscaling", self.autoscaling.plan(state, now_s))
 
-    def _new_versions(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        return _decided(NEW_VERSIONS, self._data.plan(state, self._take_changed(NEW_VERSIONS, state), wall_s))
+    def _new_versions(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
+        return _from_commands(NEW_VERSIONS, self._data.plan(state, self._take_changed(NEW_VERSIONS, state), wall_s))
 
-    def _followers(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        return _decided(FOLLOWERS, self._following.plan(state, self._take_changed(FOLLOWERS, state)))
+    def _followers(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
+        return _from_commands(FOLLOWERS, self._following.plan(state, self._take_changed(FOLLOWERS, state)))
 
-    def _rollouts(self, state: State, now_s: float, wall_s: float) -> Job | None:
+    def _rollouts(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         if not state.changing_apps:
             self._rollouts_due_at_s = INF
             return None
 
         def judge(apps: Sequence[str]) -> tuple[Sequence[AnyCommand], float]:
             kept = replace(state, changing_apps=_keep(state.changing_apps, apps))
-            return rollout.judge(kept, wall_s, self._config.deploy_watch_s)
+            return rollout.evaluate(kept, wall_s, self._config.deploy_watch_s)
 
         def make() -> Sequence[AnyCommand]:
             # Only the next round reads this due time, so a worker thread may set it.
             commands, self._rollouts_due_at_s = leave_out_failing("app", state.changing_apps, judge)
             return commands
 
-        return Job("rollouts", _size(state, state.changing_apps), make)
+        return ReconcilerCall("rollouts", _size(state, state.changing_apps), make)
 
-    def _rewind(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        return _decided("schedules", self._rewinding.plan(state, wall_s))
+    def _rewind(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
+        return _from_commands("schedules", self._rewinding.plan(state, wall_s))
 
-    def _jobs(self, state: State, now_s: float, wall_s: float) -> Job | None:
+    def _jobs(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         changed = self._take_changed(JOBS, state).union(self._agenda.due(wall_s))
         waiting = {name for name in list_dependent_jobs(state, changed) if is_unreleased(state.jobs[name])}
         names = frozenset(name for name in changed | waiting if name in state.jobs)
         return _plan_each(JOBS, 0, "job", names, lambda some: jobs.plan(state, some, wall_s))
 
-    def _runs(self, state: State, now_s: float, wall_s: float) -> Job | None:
+    def _runs(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         changed = self._take_changed(RUNS, state).union(self._agenda.due(wall_s))
         for name in changed:
             job = state.jobs.get(name)
             due_s = INF
-            with contained(f"job {name}"):
+            with catch_and_report(f"job {name}"):
                 due_s = min(runs.due_s(state, name), INF if job is None else jobs.wake_s(state, job, wall_s))
             self._agenda.note(name, due_s)
         owners = frozenset(name for name in changed if name in state.run_ids_by_owner)
         return _plan_each(RUNS, 0, "job", owners, lambda some: runs.plan(state, some, wall_s))
 
-    def _waits(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        return _decided("waits", self._waiting.plan(state, wall_s))
+    def _waits(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
+        return _from_commands("waits", self._waiting.plan(state, wall_s))
 
-    def _backups(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        return _decided("backups", [*self._backups_due.plan(state, wall_s), *self._verifications.plan(state, wall_s)])
+    def _backups(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
+        return _from_commands(
+            "backups", [*self._backups_due.plan(state, wall_s), *self._verifications.plan(state, wall_s)]
+        )
 
-    def _undo_copies(self, state: State, now_s: float, wall_s: float) -> Job | None:
+    def _undo_copies(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         basis = state.kept_copies, state.live_copies, state.nodes, state.alerts, state.settings, state.databases
         is_same = bool(self._undo_judged_by) and all(map(operator.is_, basis, self._undo_judged_by))
         if is_same and wall_s < self._undo_due_at_s:
             return None
         commands, self._undo_due_at_s = _plan_expiries(undo_copies.plan, state, wall_s)
         self._undo_judged_by = () if commands else basis
-        return _decided("undo copies", commands)
+        return _from_commands("undo copies", commands)
 
-    def _pipelines(self, state: State, now_s: float, wall_s: float) -> Job | None:
+    def _pipelines(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         scheduled = self._schedules.plan(state, wall_s)
         if not state.pipeline_runs:
             self._pipelines_due_at_s = INF
-            return _decided("pipelines", scheduled)
+            return _from_commands("pipelines", scheduled)
         commands, self._pipelines_due_at_s = pipelines.plan(state, wall_s, self._config.deploy_watch_s)
-        return _decided("pipelines", [*scheduled, *commands])
+        return _from_commands("pipelines", [*scheduled, *commands])
 
-    def _previews(self, state: State, now_s: float, wall_s: float) -> Job | None:
+    def _previews(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         commands, self._previews_due_at_s = _plan_expiries(previews.plan, state, wall_s)
-        return _decided("previews", commands)
+        return _from_commands("previews", commands)
 
-    def _failure_alerts(self, state: State, now_s: float, wall_s: float) -> Job:
+    def _failure_alerts(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall:
         apps = self._take_changed(ALERTS, state)
         refresh = now_s >= self._alerts_refreshed_s + failure_alerts.REFRESH_S
         if refresh:
@@ -339,31 +345,33 @@ class Plans:
         if recheck:
             self._alerts_rechecked_s = now_s
         size = _size(state, apps) + (len(state.alerts) * SIZE_OF_APP if recheck else 0)
-        return Job(ALERTS, size, lambda: failure_alerts.plan(state, apps, wall_s, refresh=refresh, recheck=recheck))
+        return ReconcilerCall(
+            ALERTS, size, lambda: failure_alerts.plan(state, apps, wall_s, refresh=refresh, recheck=recheck)
+        )
 
-    def _image_alerts(self, state: State, now_s: float, wall_s: float) -> Job | None:
+    def _image_alerts(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         apps: Collection[str] = self._take_changed(IMAGE_ALERTS, state)
         judged_by = (state.image_scans, state.image_policies)
         if judged_by[0] is not self._judged_by[0] or judged_by[1] is not self._judged_by[1]:
             self._judged_by, apps = judged_by, state.apps.keys()
         if not apps or not state.image_scans:
             return None
-        return Job(IMAGE_ALERTS, len(apps), lambda: image_alerts.plan(state, apps, wall_s))
+        return ReconcilerCall(IMAGE_ALERTS, len(apps), lambda: image_alerts.plan(state, apps, wall_s))
 
-    def _replicas(self, state: State, now_s: float, wall_s: float) -> Job | None:
+    def _replicas(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         changed = self._take_changed(REPLICAS, state).union(replicas.list_stopping_all(state))
         apps = self._held_replicas.release(state, changed, wall_s)
         return _plan_each(REPLICAS, _size(state, apps), "app", apps, partial(replicas.plan, state))
 
-    def _rolling(self, state: State, now_s: float, wall_s: float) -> Job | None:
+    def _rolling(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         apps = self._take_changed(ROLLING, state).union(rolling.list_dependent_rollouts(state), self._waiting_restarts)
         self._waiting_restarts = rolling.list_waiting_restarts(state, apps)
         return _plan_each(ROLLING, _size(state, apps), "app", apps, partial(rolling.plan, state))
 
     # -- where they run
 
-    def _placement(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        basis, awaited_apps = placement.basis(state), _plan_unplaced(state, dependencies.waiting)
+    def _placement(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
+        basis, awaited_apps = placement.select_inputs(state), _plan_unplaced(state, dependencies.map_awaited_apps)
         unchanged = (
             self._placed_on is not None
             and all(a is b for a, b in zip(basis, self._placed_on, strict=True))
@@ -372,7 +380,7 @@ class Plans:
         )
         self._placed_on, self._awaited_apps = basis, awaited_apps
         if not unchanged:
-            self._spared = _plan_unplaced(state, list_spared)
+            self._spared = _plan_unplaced(state, list_preemption_exempt_tasks)
         if unchanged or not state.unplaced_task_ids:
             return None
         node_metrics = self._node_metrics()
@@ -380,10 +388,10 @@ class Plans:
         apps = min(unplaced, len(state.apps) + len(state.jobs))
         size = apps * SIZE_OF_APP + unplaced + len(state.nodes) + self._reserved.uncounted(state)
         place = partial(placement.plan, node_metrics=node_metrics, cache=self._reserved)
-        return Job("placement", size, lambda: _plan_unplaced(state, place))
+        return ReconcilerCall("placement", size, lambda: _plan_unplaced(state, place))
 
-    def _rebalancing(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        apps = self._balance.look(state, now_s, wall_s)
+    def _rebalancing(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
+        apps = self._balance.check_once(state, now_s, wall_s)
         if apps is None:
             return None
         size, node_metrics = len(state.nodes) + _size(state, apps), self._node_metrics()
@@ -391,7 +399,7 @@ class Plans:
         def balance(names: Sequence[str]) -> Sequence[AnyCommand]:
             return rebalancing.plan(state, names, node_metrics, self._reserved, wall_s)
 
-        return Job("rebalancing", size, lambda: leave_out_failing("app", apps, balance))
+        return ReconcilerCall("rebalancing", size, lambda: leave_out_failing("app", apps, balance))
 
 
 def _plan_expiries(
@@ -400,22 +408,22 @@ def _plan_expiries(
     """Run an expiry planner with the time that has certainly been reached. Retry soon if the clock is untrusted."""
     expiry_s = clock.expiry_s(wall_s)
     commands, due_s = plan(state, expiry_s, clock.get_steps())
-    return commands, due_s if expiry_s == wall_s else wall_s + clock.DOUBTED_PAUSE_S
+    return commands, due_s if expiry_s == wall_s else wall_s + clock.UNTRUSTED_CLOCK_POLL_S
 
 
-def _decided(name: str, commands: Sequence[AnyCommand]) -> Job | None:
+def _from_commands(name: str, commands: Sequence[AnyCommand]) -> ReconcilerCall | None:
     """Wrap commands that were already planned inline, or return None if there are none.
 
     This is for cheap reconcilers with mutable state, which must not run in a thread.
     """
-    return Job(name, 0, lambda: commands) if commands else None
+    return ReconcilerCall(name, 0, lambda: commands) if commands else None
 
 
 def _plan_each(
     stage: str, size: int, kind: str, names: Collection[str], plan: Callable[[Sequence[str]], Sequence[AnyCommand]]
-) -> Job | None:
+) -> ReconcilerCall | None:
     """Return the call that plans for `names`, skipping any that make `plan` raise. None if there are no names."""
-    return Job(stage, size, lambda: leave_out_failing(kind, names, plan)) if names else None
+    return ReconcilerCall(stage, size, lambda: leave_out_failing(kind, names, plan)) if names else None
 
 
 def _plan_unplaced(state: State, plan: Callable[[State], T]) -> T:
@@ -443,11 +451,11 @@ def _is_global(state: State, name: str) -> bool:
     return app is not None and app.spec.is_global
 
 
-_Repulsion = tuple[bool, bool, list[Taint], tuple[HostPort, ...], dict[str, bool], str | None, bool]
-_NO_REPULSION: _Repulsion = (False, False, [], (), {}, None, False)
+_EvictionReasons = tuple[bool, bool, list[Taint], tuple[HostPort, ...], dict[str, bool], str | None, bool]
+_NO_EVICTION_REASONS: _EvictionReasons = (False, False, [], (), {}, None, False)
 
 
-def _repulsion(node: Node) -> _Repulsion:
+def _eviction_reasons(node: Node) -> _EvictionReasons:
     """Return all of a node's properties that can evict tasks from it."""
     is_lost = node.status is NodeStatus.LOST
     return node.draining, node.evacuated, node.taints, node.taken_ports, node.host_paths, node.tenant, is_lost

@@ -6,7 +6,7 @@ from consensus.clock_steps import NO_STEPS, Steps
 from consensus.commands import AdvancePreview
 from consensus.queries.previews import NEVER, find_due_s, find_step
 from consensus.store.state import State
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 
 def plan(state: State, wall_s: float, steps: Steps = NO_STEPS) -> tuple[list[AdvancePreview], float]:
@@ -14,7 +14,7 @@ def plan(state: State, wall_s: float, steps: Steps = NO_STEPS) -> tuple[list[Adv
     commands, due_s = [], NEVER
     # Oldest first, so that the preview that has waited longest gets a free slot.
     for preview in sorted(state.previews.values(), key=lambda row: (row.since_s, row.id)):
-        with contained(f"preview {preview.id}"):
+        with catch_and_report(f"preview {preview.id}"):
             delay_s = steps.delay_s(preview.since_s) if preview.status == "active" else 0.0
             due_s = min(due_s, find_due_s(state, preview, wall_s - delay_s) + delay_s)
             if find_step(state, preview, wall_s - delay_s)[0] is not None:

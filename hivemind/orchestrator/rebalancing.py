@@ -30,7 +30,7 @@ def plan(
 
     Only `apps` are checked for an uneven spread over the nodes.
     """
-    moves = under_way(state)
+    moves = list_moves_in_progress(state)
     if moves:
         late = [move.task_id for move in moves if wall_s - move.began_at_s >= MOVE_TIMEOUT_S]
         return [CancelMove(task_id) for task_id in late if state.tasks[task_id].wanted]
@@ -41,6 +41,6 @@ def plan(
     return [] if next_move is None else [MoveTask(next_move.task.id, next_move.node_id, next_move.reason)]
 
 
-def under_way(state: State) -> list[Move]:
+def list_moves_in_progress(state: State) -> list[Move]:
     """Return the moves whose replacement is not serving yet, or whose old replica is still stopping."""
     return [move for move in state.moves.values() if move.under_way]

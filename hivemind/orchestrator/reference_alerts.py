@@ -20,7 +20,7 @@ from consensus.model.app_spec import RELEASE_LABEL, STACK_LABEL
 from consensus.model.secret import SecretUnavailable
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import unresolved_references as references
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.unresolved_references import OpenSecret, Unresolved
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
@@ -29,7 +29,7 @@ from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 log = structlog.get_logger()
 
@@ -94,7 +94,7 @@ class ReferenceWatcher:
         undecided = set()
         for key in sorted(key for key in keys if key in state.apps or key in state.jobs):
             spec, is_checked = _get_spec(state, key), False
-            with contained(f"app {key}"):
+            with catch_and_report(f"app {key}"):
                 found[key] = list(references.find_in_fields(spec))
                 try:
                     for version in references.list_mounted_versions(state, spec):
@@ -141,4 +141,4 @@ def _plan(
             " First change each password or key that the application has stored, such as that of a database or an"
             f" admin account: a deploy does not change those. Then deploy the new values. {advice}"
         )
-        yield from match_alert(state, _KIND, key, Problem(Severity.CRITICAL, f"{noun}/{key}", message), wall_s)
+        yield from reconcile_alert(state, _KIND, key, Problem(Severity.CRITICAL, f"{noun}/{key}", message), wall_s)

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from consensus.apply.slots import free_slots, surplus, wanted_by_slot
+from consensus.apply.slots import desired_tasks_by_slot, free_slots, surplus
 from consensus.model.app import App
 from consensus.model.deployment import Share, shares
 from consensus.model.task import Task, TaskState
@@ -46,7 +46,7 @@ class ReplicaSet(Struct, frozen=True, kw_only=True):
         return missing
 
 
-def sets_of(state: State, app: App) -> list[ReplicaSet]:
+def list_replica_sets(state: State, app: App) -> list[ReplicaSet]:
     """Return the app's main replica set, and the standby set of a blue-green deployment.
 
     Apps of a suspended tenant, and apps that a restore keeps stopped, get no replicas.
@@ -58,17 +58,22 @@ def sets_of(state: State, app: App) -> list[ReplicaSet]:
         pending = [task for task in tasks if task.wanted and task.node_id is None and not task.has_completed]
         return [ReplicaSet(replicas=0, slots={}, revisions={}, surplus=pending)]
     if app.name not in state.changing_apps:
-        return [_make(state, app, [Share(app.revision, app.spec.replicas)], wanted_by_slot(tasks))]
+        return [_make_replica_set(state, app, [Share(app.revision, app.spec.replicas)], desired_tasks_by_slot(tasks))]
     standby = app.standby
     beside: list[ReplicaSet] = []
     if standby is not None:
         idle = [task for task in tasks if task.revision == standby.revision]
         tasks = [task for task in tasks if task.revision != standby.revision]
-        beside = [_make(state, app, [Share(standby.revision, standby.replicas)], wanted_by_slot(idle))]
-    return [_make(state, app, shares(app, state.find_deployment(app)), wanted_by_slot(tasks)), *beside]
+        beside = [
+            _make_replica_set(state, app, [Share(standby.revision, standby.replicas)], desired_tasks_by_slot(idle))
+        ]
+    return [
+        _make_replica_set(state, app, shares(app, state.find_deployment(app)), desired_tasks_by_slot(tasks)),
+        *beside,
+    ]
 
 
-def _make(state: State, app: App, wanted: list[Share], slots: dict[int, list[Task]]) -> ReplicaSet:
+def _make_replica_set(state: State, app: App, wanted: list[Share], slots: dict[int, list[Task]]) -> ReplicaSet:
     replicas = sum(share.replicas for share in wanted)
     if app.spec.is_global:
         places = app.places if replicas else {}
@@ -83,11 +88,13 @@ def _make(state: State, app: App, wanted: list[Share], slots: dict[int, list[Tas
     if len(wanted) == 1:
         revisions = dict.fromkeys((*kept, *missing), wanted[0].revision)
     else:
-        revisions = _divide(state, wanted, kept, missing)
+        revisions = _assign_revisions(state, wanted, kept, missing)
     return ReplicaSet(replicas=replicas, slots=kept, revisions=revisions, surplus=excess)
 
 
-def _divide(state: State, wanted: list[Share], slots: dict[int, list[Task]], missing: list[int]) -> dict[int, int]:
+def _assign_revisions(
+    state: State, wanted: list[Share], slots: dict[int, list[Task]], missing: list[int]
+) -> dict[int, int]:
     """Choose a revision for each slot.
 
     Slots keep the revision of their tasks, up to its share; the newest revision chooses first. The rest of a share goes
@@ -119,7 +126,7 @@ def _serves(state: State, tasks: list[Task], revision: int) -> bool:
     return any(task.revision == revision and state.serves(task) for task in tasks)
 
 
-def fits(state: State, task: Task, revision: int) -> bool:
+def is_up_to_date(state: State, task: Task, revision: int) -> bool:
     """Return whether `task` is up to date, given that its slot should run `revision`."""
     return task.revision == revision and not state.is_outdated(task)
 

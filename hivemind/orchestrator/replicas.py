@@ -15,7 +15,7 @@ from consensus.queries.lost_replicas import is_on_lost_node
 from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.limits import limits_of
-from hivemind.orchestrator.replica_sets import fits, sets_of
+from hivemind.orchestrator.replica_sets import is_up_to_date, list_replica_sets
 from hivemind.orchestrator.successors import explain_no_successors
 
 
@@ -28,12 +28,12 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
     for name in sorted(apps):
         app = state.apps.get(name)
         if app is None:
-            commands += (RemoveTasks(batch) for batch in batched(_left_behind(state, name)))
+            commands += (RemoveTasks(batch) for batch in batched(_list_orphaned_tasks(state, name)))
             continue
         if explain_no_successors(state, app):
             continue
         waiting = _still_stopping(state, app)
-        for replica_set in sets_of(state, app):
+        for replica_set in list_replica_sets(state, app):
             surplus = list(replica_set.surplus)
             for slot, tasks in replica_set.slots.items():
                 if len(tasks) > 1:
@@ -56,7 +56,7 @@ def list_stopping_all(state: State) -> list[str]:
     return [each.app for each in deployments if each is not None and each.is_stopping_all]
 
 
-def _left_behind(state: State, name: str) -> list[str]:
+def _list_orphaned_tasks(state: State, name: str) -> list[str]:
     """Return the remaining replicas of a deleted app, which were too many for the delete command to remove."""
     if name in state.apps or name in state.jobs or name in state.run_ids_by_owner:
         return []
@@ -77,7 +77,7 @@ def _duplicates(state: State, tasks: list[Task], revision: int) -> list[Task]:
     """
     duplicates, tasks = [], [task for task in tasks if not is_on_lost_node(state, task)]
     for fitting in (True, False):
-        alike = [task for task in tasks if fits(state, task, revision) is fitting]
+        alike = [task for task in tasks if is_up_to_date(state, task, revision) is fitting]
         if alike:
             alike.remove(max(alike, key=lambda task: usefulness(state, task)))
         duplicates += alike

@@ -24,7 +24,7 @@ from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.state import State
 from hivemind.orchestrator import mass_loss
 from hivemind.orchestrator.batches import batched
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 GRACE_S = 300.0
 """The default `reschedule_after` for global replicas, and for replicas whose data would stay behind.
@@ -66,7 +66,7 @@ def plan(state: State, wall_s: float) -> list[RescheduleTasks | CreateTasks | Re
     chosen: dict[_Step, list[str]] = defaultdict(list)
     slots: dict[tuple[str, int], list[int]] = defaultdict(list)
     for task in sorted(stranded, key=lambda task: task.id):
-        with contained(f"container {task.id}"):
+        with catch_and_report(f"container {task.id}"):
             step = _choose_step(state, task, successors[task.app, task.revision, task.slot], wall_s)
             chosen[step].append(task.id)
             if step is _Step.ADD_SUCCESSOR:
@@ -92,9 +92,9 @@ def _choose_step(state: State, task: Task, successors: Sequence[Task], wall_s: f
         # No replacement can start before the volume's lease expires. If only the daemon was killed, it is back by then.
         return _Step.WAIT
     # The successor of a one-shot that has completed, or of a migration that has started, would do its work again.
-    if task.has_completed or state.has_done_its_work(task) or migrations.must_stay(state, app, task):
+    if task.has_completed or state.has_finished_for_good(task) or migrations.must_stay(state, app, task):
         return _Step.WAIT
-    if wall_s - node.status_since_s < _find_patience_s(state, app, node, task):
+    if wall_s - node.status_since_s < _find_reschedule_delay_s(state, app, node, task):
         return _Step.WAIT
     if not _may_stay_beside_successor(state, app, node, task):
         return _Step.RELEASE
@@ -103,7 +103,7 @@ def _choose_step(state: State, task: Task, successors: Sequence[Task], wall_s: f
     return _Step.WAIT if successors else _Step.ADD_SUCCESSOR
 
 
-def _find_patience_s(state: State, app: App, node: Node, task: Task) -> float:
+def _find_reschedule_delay_s(state: State, app: App, node: Node, task: Task) -> float:
     """Return how long the task waits for its lost node before it gets a successor."""
     if app.spec.reschedule_after is not None:
         return app.spec.reschedule_after_s
@@ -111,7 +111,7 @@ def _find_patience_s(state: State, app: App, node: Node, task: Task) -> float:
         return GRACE_S if task.status.state is TaskState.RUNNING and app.name not in state.changing_apps else 0.0
     writes_path = any(name.startswith("/") for name in state.resolve_spec(task).written_volumes)
     has_own_data = writes_path or bool(list_anonymous_mounts(state, task))
-    return GRACE_S if has_own_data and not _is_tied(state, node, task) else 0.0
+    return GRACE_S if has_own_data and not _is_tied_to_node(state, node, task) else 0.0
 
 
 def _may_stay_beside_successor(state: State, app: App, node: Node, task: Task) -> bool:
@@ -120,10 +120,10 @@ def _may_stay_beside_successor(state: State, app: App, node: Node, task: Task) -
     if task.status.state is not TaskState.RUNNING or state.is_outdated(task):
         return False
     # While the task exists, its anonymous volumes keep its successor on the same node.
-    return not list_anonymous_mounts(state, task) or _is_tied(state, node, task)
+    return not list_anonymous_mounts(state, task) or _is_tied_to_node(state, node, task)
 
 
-def _is_tied(state: State, node: Node, task: Task) -> bool:
+def _is_tied_to_node(state: State, node: Node, task: Task) -> bool:
     """Return whether a replacement would wait for this node's data, in a named volume or a replicated one."""
     if any(group.mirrors for group in list_task_groups(state, task)):
         return True

@@ -14,7 +14,7 @@ from consensus.queries.restores import is_serving
 from consensus.queries.resumption import explain_closed
 from consensus.queries.stack_deploys import find_row
 from consensus.store.state import State
-from hivemind.orchestrator.restore_placement import NoPlace, Start, place_volumes, rehearse_start
+from hivemind.orchestrator.restore_placement import NoPlace, SimulatedStart, place_volumes, simulate_start
 from runtime.tasks.image_pulls import ImageRequest, list_requests
 
 
@@ -41,10 +41,10 @@ def forecast(state: State, row: Restore) -> Forecast:
     is_closed = any(explain_closed(state, each.node_id) for each in volumes)
     if state.feature_level < STARTABLE_SUCCESSORS or not (serves or is_closed):
         return Forecast(volumes)
-    found = _judge(state, row, volumes)
+    found = _evaluate(state, row, volumes)
     if found.obstacle and row.kind != "undo":
         try:
-            elsewhere = _judge(state, row, place_volumes(state, row, stays=False))
+            elsewhere = _evaluate(state, row, place_volumes(state, row, stays=False))
         except NoPlace:
             elsewhere = found
         found = found if elsewhere.obstacle else elsewhere
@@ -60,8 +60,8 @@ def foresee_restore(state: State, row: Restore) -> tuple[str, Sequence[tuple[str
     return found.obstacle, found.pulls
 
 
-def _judge(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> Forecast:
-    starts = rehearse_start(state, row, volumes)
+def _evaluate(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> Forecast:
+    starts = simulate_start(state, row, volumes)
     awaited = {short(each.app) for start in starts for each in start.spec.depends_on}
     for start in starts:
         name = short(start.spec.name)
@@ -71,7 +71,7 @@ def _judge(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> Fo
     return Forecast(volumes, pulls=tuple(dict.fromkeys(_list_pulls(state, row, starts))))
 
 
-def _list_pulls(state: State, row: Restore, starts: Sequence[Start]) -> Iterator[tuple[str, ImageRequest]]:
+def _list_pulls(state: State, row: Restore, starts: Sequence[SimulatedStart]) -> Iterator[tuple[str, ImageRequest]]:
     """Yield the image pulls needed, except the cluster's own images, which come from the recovery point."""
     saved = () if row.contents is None else row.contents.objects.images
     own = {repository(image.name.removesuffix(":")) for image in saved}

@@ -13,12 +13,12 @@ from consensus.apply.naming import as_written
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup_selection import is_within
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.namespace import short
 from consensus.model.restore import Restore, VolumeRestore
 from consensus.model.stack_contents import StackContents
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import is_away, list_live_copies
+from consensus.queries.copy_records import is_lost_or_removed, list_live_copies
 from consensus.queries.restores import (
     find_volume,
     find_volume_key,
@@ -43,7 +43,7 @@ class NoPlace(Exception):
         self.is_temporary = is_temporary
 
 
-class Start(Struct, frozen=True):
+class SimulatedStart(Struct, frozen=True):
     """Where an app of the restored stack would start.
 
     Attributes:
@@ -63,7 +63,7 @@ def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[Vo
     If `stays` is true, a volume stays on the node of its current data even if its apps could not start there. Raises
     `NoPlace`.
     """
-    wanted = _read_wanted(state, row)
+    wanted = _read_desired_contents(state, row)
     specs = [*wanted.apps.values(), *(job.task_spec for job in wanted.jobs.values())]
     mounted = [(spec, names) for spec in specs if not spec.is_global for _, names in _list_slots(wanted, spec)]
     groups = {each.name: frozenset({each.name}) for each in row.volumes} | dict(map_companions(mounted))
@@ -94,9 +94,9 @@ def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[Vo
     return tuple(placed)
 
 
-def rehearse_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> list[Start]:
+def simulate_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> list[SimulatedStart]:
     """Simulate starting the restored apps, placing one replica of each, or one for each slot with data."""
-    wanted, spared = _read_wanted(state, row), list_spared(state, row)
+    wanted, spared = _read_desired_contents(state, row), list_spared(state, row)
     draft = _make_draft(state, row, wanted, {frozenset({each.name}): each.node_id for each in volumes})
     starts = []
     for spec in _sort_by_needs(wanted.apps.values()):
@@ -108,13 +108,13 @@ def rehearse_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...
         if spec.is_global:
             app = find_row(state, "apps", row.stack, name)
             tasks = [] if app is None else filter(state.serves, state.list_app_tasks(app.name))
-            starts.append(Start(spec, tuple(sorted({str(task.node_id) for task in tasks})), homes, ""))
+            starts.append(SimulatedStart(spec, tuple(sorted({str(task.node_id) for task in tasks})), homes, ""))
         elif spec.replicas:
             placed = place_replicas(draft, _strip(spec, min(spec.replicas, max(1, len(slots)))))
             # The draft does not link an app to its anonymous volumes.
             problems = (*(each.message for each in placed), *(explain_closed(state, each) for each in homes))
             node_ids = homes or tuple(sorted({each.node_id for each in placed if each.node_id}))
-            starts.append(Start(spec, node_ids, homes, next(filter(None, problems), "")))
+            starts.append(SimulatedStart(spec, node_ids, homes, next(filter(None, problems), "")))
     return starts
 
 
@@ -123,7 +123,7 @@ def _sort_by_needs(specs: Iterable[AppSpec]) -> list[AppSpec]:
     return sorted(specs, key=lambda spec: not (spec.node_affinity or spec.device_needs or spec.host_paths))
 
 
-def _read_wanted(state: State, row: Restore) -> StackContents:
+def _read_desired_contents(state: State, row: Restore) -> StackContents:
     if row.contents is not None:
         return row.contents.objects
     stack = row.stack
@@ -140,7 +140,9 @@ def _read_wanted(state: State, row: Restore) -> StackContents:
 def _list_slots(wanted: StackContents, spec: AppSpec) -> Iterator[tuple[int, frozenset[str]]]:
     """Yield each replica slot with the local volumes that it mounts. The slots are inferred from the volumes."""
     anonymous = wanted.anonymous_volumes.get(spec.name, {})
-    own = (name for mount in spec.all_volumes if mount.per_replica for name in wanted.volumes if mount.may_mean(name))
+    own = (
+        name for mount in spec.all_volumes if mount.per_replica for name in wanted.volumes if mount.may_refer_to(name)
+    )
     numbers = (*anonymous, *(name.rpartition("-")[2] for name in own))
     for slot in sorted({1, *(int(each) for each in numbers if each.isdecimal())}):
         names = [mount.of_slot(slot).name for mount in spec.all_volumes]
@@ -160,7 +162,7 @@ def _find_home(state: State, row: Restore, group: frozenset[str]) -> tuple[str, 
             if not has_data(state, origin := state.volumes.get(new.origin)) or origin is None:
                 raise NoPlace(f"the snapshot of volume {name} was deleted, or its node is unreachable")
             required[str(origin.node_id)] = name
-        elif volume is not None and volume.node_id is not None and not is_away(state, volume.node_id):
+        elif volume is not None and volume.node_id is not None and not is_lost_or_removed(state, volume.node_id):
             if (new is None or new.keeps) and has_data(state, volume):
                 required[volume.node_id] = name
             elif has_data(state, volume):
@@ -190,7 +192,10 @@ def _make_draft(state: State, row: Restore, wanted: StackContents, nodes: dict[f
         _bind(draft, stack, group, node_id)
     mounted = {path for spec in wanted.workloads for path in spec.host_paths} if row.paths else ()
     for restored in (each for each in row.paths if each.node_id in state.nodes):
-        node, paths = draft.state.nodes[restored.node_id], [p for p in mounted if is_within(normal(p), restored.path)]
+        node, paths = (
+            draft.state.nodes[restored.node_id],
+            [p for p in mounted if is_within(normalize_path(p), restored.path)],
+        )
         draft.put_node(replace(node, host_paths=node.host_paths | dict.fromkeys([restored.path, *paths], True)))
     return draft
 
@@ -231,7 +236,7 @@ def _bind(draft: Draft, stack: str, group: frozenset[str], node_id: str) -> None
 def _strip(spec: AppSpec, replicas: int) -> AppSpec:
     """Return the spec without references that do not exist before the swap and do not affect its placement."""
     spec = replace(spec, replicas=replicas, autoscale=None, secrets=[], configs=[], routes=[], depends_on=[])
-    return spec.with_sides(lambda side: replace(side, secrets=[], configs=[]))
+    return spec.map_side_containers(lambda side: replace(side, secrets=[], configs=[]))
 
 
 def _find_former_node(wanted: StackContents, group: frozenset[str]) -> str:

@@ -8,7 +8,7 @@ import math
 from consensus.clock_steps import NO_STEPS, Steps
 from consensus.commands import AdvanceRestore, PlaceRestore, ReleaseRestore
 from consensus.model.restore import Restore, RestoreStatus
-from consensus.queries.copy_records import is_away, is_member
+from consensus.queries.copy_records import is_lost_or_removed, is_member
 from consensus.queries.operations import find_restore_conflict
 from consensus.queries.restore_progress import observe_restore
 from consensus.queries.restores import list_running_tasks, map_missing_images
@@ -19,11 +19,11 @@ from hivemind.orchestrator.restore_forecast import forecast
 from hivemind.orchestrator.restore_placement import NoPlace
 from hivemind.orchestrator.stack_deploys import Wait, record_failures
 
-NODE_PATIENCE_S = 600.0
+NODE_TIMEOUT_S = 600.0
 """How long a restore waits for a lost node, which may be rebooting."""
-STOPPED_PATIENCE_S = 120.0
+STOPPED_NODE_TIMEOUT_S = 120.0
 """How long a restore waits for a lost node while the stack is stopped and could run on its current data."""
-OBSTACLE_PATIENCE_S = 60.0
+BLOCKER_TIMEOUT_S = 60.0
 """Minimum time that a restore waits for the restored stack to become able to start."""
 STOP_LIMIT_S = 900.0
 CLOSED_LIMIT_S = 120.0
@@ -75,12 +75,12 @@ def _await_nodes(state: State, row: Restore, now_s: float) -> AdvanceRestore | W
     if row.kind != "cluster":
         busy += ((each.node_id, f"host path {each.path}") for each in row.paths if not each.is_applied)
     for node_id, what in busy:
-        if not node_id or not is_away(state, node_id):
+        if not node_id or not is_lost_or_removed(state, node_id):
             continue
         if not is_member(state, node_id):
             return fail(row, f"node {node_id}, to which {what} was being restored, was removed")
         is_stopped = row.status is RestoreStatus.STOPPING and not row.lacks_data
-        due_s = state.nodes[node_id].status_since_s + (STOPPED_PATIENCE_S if is_stopped else NODE_PATIENCE_S)
+        due_s = state.nodes[node_id].status_since_s + (STOPPED_NODE_TIMEOUT_S if is_stopped else NODE_TIMEOUT_S)
         return _fail_at(row, now_s, due_s, f"node {node_id}, to which {what} was being restored, is lost")
     return None
 
@@ -100,7 +100,7 @@ def _decide_fetching(state: State, row: Restore, now_s: float) -> Decision:
         found = forecast(state, row)
     except NoPlace as error:
         # The nodes of a restored cluster have yet to start.
-        patience_s = math.inf if row.kind == "cluster" else STOPPED_PATIENCE_S
+        patience_s = math.inf if row.kind == "cluster" else STOPPED_NODE_TIMEOUT_S
         return _fail_at(row, now_s, row.step_at_s + patience_s if error.is_temporary else now_s, str(error))
     if found.obstacle and (is_fetched or not is_placed):
         return postpone(row, found.obstacle, now_s)
@@ -116,7 +116,7 @@ def postpone(row: Restore, obstacle: str, now_s: float) -> AdvanceRestore | Wait
     """
     if obstacle != row.obstacle:
         return AdvanceRestore(row.id, row.version, RestoreStatus.FETCHING, obstacle)
-    patience_s = max(OBSTACLE_PATIENCE_S, row.step_at_s - row.created_at_s)
+    patience_s = max(BLOCKER_TIMEOUT_S, row.step_at_s - row.created_at_s)
     return _fail_at(row, now_s, row.step_at_s + patience_s, obstacle)
 
 

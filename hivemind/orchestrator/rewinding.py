@@ -12,14 +12,14 @@ from consensus.commands import RewindSchedules
 from consensus.log.features import COMPARED_AGES
 from consensus.store.state import State
 
-AHEAD_S = 900.0
+MAX_AHEAD_S = 900.0
 """How far ahead a schedule must be to be rewound.
 
 After a smaller clock correction, schedules wait for the clock to catch up, so that no run is repeated.
 """
 
 
-class Rewinding:
+class ScheduleRewinder:
     """Plans rewinds for one leadership term, caching the latest handled time so that idle rounds cost nothing."""
 
     def __init__(self) -> None:
@@ -33,5 +33,5 @@ class Rewinding:
             handled = (row.scheduled_until_s for table in tables for row in table.values())
             verified = (row.verified_until_s for row in state.backup_schedules.values())
             self._tables, self._latest_s = tables, max(chain(handled, verified), default=0.0)
-        is_ahead = self._latest_s > wall_s + AHEAD_S and state.feature_level >= COMPARED_AGES
+        is_ahead = self._latest_s > wall_s + MAX_AHEAD_S and state.feature_level >= COMPARED_AGES
         return [RewindSchedules(wall_s)] if is_ahead else []

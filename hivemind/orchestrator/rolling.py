@@ -31,7 +31,7 @@ from consensus.queries.writers import awaits_end_of, blocks_other_app
 from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.limits import Limits, limits_of
-from hivemind.orchestrator.replica_sets import ReplicaSet, fits, runs, sets_of
+from hivemind.orchestrator.replica_sets import ReplicaSet, is_up_to_date, list_replica_sets, runs
 from hivemind.orchestrator.successors import map_irreplaceable
 from runtime.supervision.containment import collect
 
@@ -41,12 +41,12 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
     commands: list[CreateTasks | RemoveTasks] = []
     for name in sorted(apps):
         app = state.apps.get(name)
-        if app is not None and not _awaits_turn(state, app):
+        if app is not None and not _awaits_other_operation(state, app):
             limits = limits_of(state, app, state.find_deployment(app))
             if limits.unavailable and _awaits_apps(state, app):
                 # Old replicas would stop although the new ones cannot start yet, and perhaps never will.
                 limits = replace(limits, unavailable=0)
-            for replica_set in sets_of(state, app):
+            for replica_set in list_replica_sets(state, app):
                 # Let `replicas` remove surplus tasks first, because replacements could change which slots are surplus.
                 if replica_set.surplus:
                     continue
@@ -54,7 +54,7 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
     return commands
 
 
-def _awaits_turn(state: State, app: App) -> bool:
+def _awaits_other_operation(state: State, app: App) -> bool:
     if rollout_awaits_move(state, app):
         return True
     return (find_rollback_conflict(state, app) or find_restart_conflict(state, app)) is not None
@@ -98,7 +98,7 @@ def _awaits_apps(state: State, app: App) -> bool:
     return bool(awaited) and any(map(state.serves, state.list_app_tasks(app.name)))
 
 
-class Turnover(Struct):
+class ReplacementProgress(Struct):
     """The progress of replacing one replica set's outdated (old) tasks with new ones.
 
     Attributes:
@@ -121,7 +121,7 @@ class Turnover(Struct):
 def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -> list[CreateTasks | RemoveTasks]:
     available = sum(any(map(state.serves, tasks)) for tasks in replica_set.slots.values())
     # A drain may stop replicas whose successors find no node, as far as `min_available` allows.
-    turnover = _look(state, app, replica_set, limits, spare=available - app.spec.least_available)
+    turnover = _classify_tasks(state, app, replica_set, limits, spare=available - app.spec.min_available_count)
     turnover.candidates = [
         task
         for task in turnover.candidates
@@ -133,7 +133,7 @@ def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -
     ending = [old for old in turnover.awaited if not any(is_held(state, app, task, available) for task in old)][:to_end]
     to_stop = max(0, limits.unavailable + available - replica_set.replicas - len(ending))
     giving = [] if limits.stop_first else turnover.blocked[:to_stop]
-    stopped, started = _next(state, app, turnover, limits, to_stop - len(giving))
+    stopped, started = _choose_next(state, app, turnover, limits, to_stop - len(giving))
     gone = [*turnover.finished, *chain.from_iterable(ending), *chain.from_iterable(giving), *stopped]
     if gone and keeps_old_revision(state, app, app.revision):
         # The new revision cannot start, so give the old revision's replacements for lost replicas time to start.
@@ -147,20 +147,20 @@ def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -
     return commands
 
 
-def _look(state: State, app: App, replica_set: ReplicaSet, limits: Limits, spare: int) -> Turnover:
+def _classify_tasks(state: State, app: App, replica_set: ReplicaSet, limits: Limits, spare: int) -> ReplacementProgress:
     """Classify the old tasks. `spare` is how many may stop even though their replacements find no node."""
-    turnover = Turnover()
+    turnover = ReplacementProgress()
     for slot, tasks in replica_set.slots.items():
         revision = replica_set.revisions[slot]
-        new = [task for task in tasks if fits(state, task, revision)]
-        old = [task for task in tasks if not fits(state, task, revision)]
-        lacks_place = any(task.lacks_place for task in new)
+        new = [task for task in tasks if is_up_to_date(state, task, revision)]
+        old = [task for task in tasks if not is_up_to_date(state, task, revision)]
+        lacks_place = any(task.is_unschedulable for task in new)
         if not old:
             turnover.unsettled |= any(task.node_id is not None and not state.serves(task) for task in new)
         elif _replaced(state, new, limits) or not any(_may_serve(state, task) for task in old):
             # An old task that is not running receives no requests, and the new one may need its resources.
             turnover.finished += old
-        elif lacks_place and _may_go_first(state, app, old, revision):
+        elif lacks_place and _may_stop_first(state, app, old, revision):
             turnover.finished += old
         elif lacks_place and (limits.give_way or (spare > 0 and all(task.revision == revision for task in old))):
             turnover.finished += old
@@ -199,7 +199,7 @@ def _may_serve(state: State, task: Task) -> bool:
     return state.serves(task) if node is not None and node.evacuated else runs(task)
 
 
-def _may_go_first(state: State, app: App, old: list[Task], revision: int) -> bool:
+def _may_stop_first(state: State, app: App, old: list[Task], revision: int) -> bool:
     """Return whether a slot's old tasks may stop before their replacement has a node.
 
     During a deployment they may if none of them is serving, since the new revision may repair the app. After a
@@ -214,7 +214,9 @@ def _replaced(state: State, new: list[Task], limits: Limits) -> bool:
     return any(state.serves(task) or (limits.accept_failing and task.failing) for task in new)
 
 
-def _next(state: State, app: App, turnover: Turnover, limits: Limits, to_stop: int) -> tuple[list[Task], list[Task]]:
+def _choose_next(
+    state: State, app: App, turnover: ReplacementProgress, limits: Limits, to_stop: int
+) -> tuple[list[Task], list[Task]]:
     """Return the old tasks to stop, and those to start a replacement for. At most `to_stop` serving tasks stop.
 
     A restart continues only while the replicas that it has replaced are serving, so that a bad start does not affect

@@ -8,20 +8,20 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from consensus.apply.rollout import is_only_watched
+from consensus.apply.rollout import is_only_monitoring
 from consensus.commands import AdvanceDeployment, EndStandby, ForgetRuns
 from consensus.log.features import MEASURED_STATES
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
 from consensus.model.strategy import ABTesting, BlueGreen
-from consensus.queries.deadline import CLOCK_SKEW_S, find_deadline_s, find_patience_s
+from consensus.queries.deadline import CLOCK_SKEW_S, find_deadline_s, find_progress_timeout_s
 from consensus.queries.domain_health import (
-    describe_trouble,
+    describe_domain_problem,
     find_project,
-    list_blaming_troubles,
+    list_deployment_problems,
     map_running_deployments,
 )
-from consensus.queries.drain import map_staying
+from consensus.queries.drain import map_unmovable_replicas
 from consensus.queries.endings import describe_failed_dependency, find_failed_dependency
 from consensus.queries.operations import find_rollout_conflict
 from consensus.queries.progress import (
@@ -32,12 +32,12 @@ from consensus.queries.progress import (
     list_added_route_ports,
     list_new_tasks,
     measure_progress,
-    tolerates,
+    tolerates_failures,
 )
 from consensus.queries.restores import is_held
 from consensus.store.state import State
-from hivemind.orchestrator.hooks import Advance, after_hook, forgotten
-from hivemind.orchestrator.scheduler.impossible import why_impossible
+from hivemind.orchestrator.hooks import Advance, after_hook, plan_pruning
+from hivemind.orchestrator.scheduler.impossible import explain_unschedulable
 from hivemind.orchestrator.successors import explain_irreplaceable, explain_no_successors
 
 Command = AdvanceDeployment | EndStandby | ForgetRuns
@@ -57,10 +57,10 @@ Decision = Advance | Wait
 
 def plan(state: State, wall_s: float) -> list[Command]:
     """Return at most one transition for each app. `wall_s` is Unix time, as in the state."""
-    return judge(state, wall_s)[0]
+    return evaluate(state, wall_s)[0]
 
 
-def judge(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[Command], float]:
+def evaluate(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[Command], float]:
     """Return the commands, and when to plan again if the state does not change (Unix seconds, or infinity).
 
     `watch_s` is how long new replicas must keep running before their deployment is complete.
@@ -68,7 +68,7 @@ def judge(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[Comma
     apps = [state.apps[name] for name in sorted(state.changing_apps)]
     active = (app for app in apps if not (state.is_suspended(app.spec.namespace) or is_held(state, app.spec)))
     decisions = [_decide_app(state, app, wall_s, watch_s) for app in active]
-    commands = [*(decision for decision in decisions if not isinstance(decision, Wait)), *forgotten(state)]
+    commands = [*(decision for decision in decisions if not isinstance(decision, Wait)), *plan_pruning(state)]
     due_at_s = min((each.until_s if isinstance(each, Wait) else wall_s for each in decisions), default=INF)
     return commands, due_at_s
 
@@ -79,7 +79,7 @@ def _decide_app(state: State, app: App, wall_s: float, watch_s: float) -> Advanc
     if deployment is not None:
         decision = _decide(state, app, deployment, wall_s)
         if not isinstance(decision, Wait) and decision[0] is Move.COMPLETE:
-            decision = _watch(state, app, deployment, wall_s, watch_s) or decision
+            decision = _monitor(state, app, deployment, wall_s, watch_s) or decision
         if not isinstance(decision, Wait):
             return _advance(state, deployment, *decision)
         until_s = decision.until_s
@@ -110,7 +110,7 @@ def _decide(state: State, app: App, deployment: Deployment, wall_s: float) -> De
         case DeploymentStatus.IN_PROGRESS:
             return _decide_forward(state, app, deployment, wall_s)
         case DeploymentStatus.ROLLING_BACK:
-            return _decide_back(state, app, deployment, wall_s)
+            return _decide_rollback(state, app, deployment, wall_s)
         case _:
             return Wait()
 
@@ -120,25 +120,25 @@ def _decide_forward(state: State, app: App, deployment: Deployment, wall_s: floa
     # In an A/B test, a variant that fails has lost, so the step need not wait for it.
     complete = _complete(state, app, deployment, seen) or (is_still_testing(deployment) and seen.failing > 0)
     late = not complete and wall_s >= seen.deadline_at_s
-    if not tolerates(deployment) and (why := _failure(state, app, deployment, seen, late=late)):
+    if not tolerates_failures(deployment) and (why := _failure(state, app, deployment, seen, late=late)):
         return Move.FAIL, why
     if not complete and not late:
         return Wait(min(seen.counts_next_at_s, seen.deadline_at_s))
-    return _go_on(state, deployment, seen, wall_s, complete=complete)
+    return _decide_after_step(state, deployment, seen, wall_s, complete=complete)
 
 
-def _watch(state: State, app: App, deployment: Deployment, wall_s: float, watch_s: float) -> Decision | None:
+def _monitor(state: State, app: App, deployment: Deployment, wall_s: float, watch_s: float) -> Decision | None:
     """Monitor a deployment whose new replicas all serve. Return a wait or a failure, or None if it may complete.
 
     Monitoring comes after the promotion, so that new ports and routes do not wait for it. A replica that fails during
     it fails the deployment as usual.
     """
-    if (watch_s or deployment.strategy.has_own_monitor) and (decision := _judge_responses(state, app, deployment)):
+    if (watch_s or deployment.strategy.has_own_monitor) and (decision := _evaluate_responses(state, app, deployment)):
         return decision
     # Below this feature level, monitoring would make the cluster refuse further deployments.
     if state.feature_level < MEASURED_STATES or deployment.strategy.has_own_monitor:
         return None
-    if not tolerates(deployment) and (why := describe_closed_route(state, app, deployment)):
+    if not tolerates_failures(deployment) and (why := describe_closed_route(state, app, deployment)):
         return Move.FAIL, why
     if not deployment.in_place:
         # Replicas whose failures are tolerated, and that keep restarting, must not prolong the monitoring.
@@ -150,19 +150,19 @@ def _watch(state: State, app: App, deployment: Deployment, wall_s: float, watch_
     return Wait(since_s + watch_s) if watch_s and wall_s < since_s + watch_s else None
 
 
-def _judge_responses(state: State, app: App, deployment: Deployment) -> Decision | None:
+def _evaluate_responses(state: State, app: App, deployment: Deployment) -> Decision | None:
     """Wait while the app's domains have returned errors since the new replicas took over. Fail if they persist.
 
     Do not fail while other apps of the stack are still being replaced, because the errors may be theirs.
     """
-    errors = [(domain, each) for domain, each in list_blaming_troubles(state, deployment) if not each.is_slow]
-    if not errors or tolerates(deployment):
+    errors = [(domain, each) for domain, each in list_deployment_problems(state, deployment) if not each.is_slow]
+    if not errors or tolerates_failures(deployment):
         return None
     lasting = next((pair for pair in errors if pair[1].is_lasting), None)
     others = (each for each in map_running_deployments(state).get(find_project(app), ()) if each.id != deployment.id)
-    if lasting is None or not all(is_only_watched(state, each) for each in others):
+    if lasting is None or not all(is_only_monitoring(state, each) for each in others):
         return Wait()
-    return Move.FAIL, f"since the update, {describe_trouble(*lasting)}"
+    return Move.FAIL, f"since the update, {describe_domain_problem(*lasting)}"
 
 
 def _complete(state: State, app: App, deployment: Deployment, seen: Progress) -> bool:
@@ -179,10 +179,10 @@ def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, 
     serving = f"{seen.counted} of {seen.wanted} new replicas serve"
     if seen.counted < seen.wanted and (ended := find_failed_dependency(state, app.name, deployment.new_revision)):
         return describe_failed_dependency(ended)
-    if seen.unplaced is not None and (why := _impossible(state, app, deployment)):
+    if seen.unplaced is not None and (why := _explain_unschedulable(state, app, deployment)):
         return f"{serving}, and the others never will: {why}"
     if late:
-        since = f"no progress for {find_patience_s(state, app, strategy):g} s"
+        since = f"no progress for {find_progress_timeout_s(state, app, strategy):g} s"
         if why := explain_no_successors(state, app):
             return f"the old replicas keep serving, because no new one could start, {since}: {why}"
         if seen.counted >= seen.wanted:
@@ -194,7 +194,9 @@ def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, 
     return ""
 
 
-def _go_on(state: State, deployment: Deployment, seen: Progress, wall_s: float, *, complete: bool) -> Decision:
+def _decide_after_step(
+    state: State, deployment: Deployment, seen: Progress, wall_s: float, *, complete: bool
+) -> Decision:
     """Return the next transition after a step that is complete or overdue."""
     strategy = deployment.strategy
     # In a blue-green deployment, the second step is the switch itself.
@@ -213,12 +215,12 @@ def _go_on(state: State, deployment: Deployment, seen: Progress, wall_s: float, 
     return (Move.PROMOTE, "") if switches else (Move.STEP, f"step {deployment.step + 1} of {deployment.total_steps}")
 
 
-def _impossible(state: State, app: App, deployment: Deployment) -> str:
-    reasons = (why_impossible(state, app, revision) for revision in deployment.new_revisions)
+def _explain_unschedulable(state: State, app: App, deployment: Deployment) -> str:
+    reasons = (explain_unschedulable(state, app, revision) for revision in deployment.new_revisions)
     return next(filter(None, reasons), "")
 
 
-def _decide_back(state: State, app: App, deployment: Deployment, wall_s: float) -> Decision:
+def _decide_rollback(state: State, app: App, deployment: Deployment, wall_s: float) -> Decision:
     """Decide the next transition of a rollback, which completes when the old replicas serve and the new are gone.
 
     After `progress_deadline` without progress, the rollback is forced: new replicas stop even though old ones are not
@@ -228,7 +230,7 @@ def _decide_back(state: State, app: App, deployment: Deployment, wall_s: float) 
     strategy, patience_s = deployment.strategy, deployment.strategy.progress_deadline_s
     wanted = [task for task in state.list_app_tasks(app.name) if task.wanted and not state.is_on_standby(task)]
     # Ignore the pending replacements of a blocked drain: it may last forever, while its replicas keep serving.
-    successors = set(map_staying(state, app, wanted).values())
+    successors = set(map_unmovable_replicas(state, app, wanted).values())
     wanted = [task for task in wanted if task.id not in successors]
     old = [task for task in wanted if task.revision == app.revision]
     since_s = deployment.step_at_s

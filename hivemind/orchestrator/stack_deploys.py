@@ -30,8 +30,8 @@ from consensus.queries.volume_groups import find_group
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
-MOST_FAILURES, MOST_REPLICAS = 5, 3
-ADOPTION_PROOF_S = 1.0
+MAX_FAILURES, MAX_REPLICAS = 5, 3
+ADOPTION_MIN_UPTIME_S = 1.0
 """How long a service without checks or ports must run before it takes over from an adopted Compose project.
 
 The site is down during this time.
@@ -134,7 +134,7 @@ def _find_up_at_s(state: State, row: StackDeploy, service: ServiceProgress) -> f
         return math.inf
     if wanted is None or wanted.is_checked or wanted.routed_ports or wanted.published_container_ports.get("tcp"):
         return 0.0
-    return max(status.started_at_s or 0.0 for status in statuses) + ADOPTION_PROOF_S
+    return max(status.started_at_s or 0.0 for status in statuses) + ADOPTION_MIN_UPTIME_S
 
 
 def abandon(state: State, row: StackDeploy, reason: str, failures: Sequence[DeployFailure] = ()) -> AdvanceStackDeploy:
@@ -247,7 +247,7 @@ def _advise_repair(state: State, row: StackDeploy) -> str:
 def record_failures(state: State, failed: Sequence[ServiceProgress]) -> list[DeployFailure]:
     """Build records for the first few failed services. The driver later adds any missing log lines."""
     failures = []
-    for each in failed[:MOST_FAILURES]:
+    for each in failed[:MAX_FAILURES]:
         rollout = state.deployments.get(each.deployment_id)
         if rollout is not None and rollout.status is not DeploymentStatus.COMPLETED:
             message = f"the update of {each.name} {_OUTCOMES.get(rollout.status, 'was rolled back')}: {each.message}"
@@ -256,7 +256,7 @@ def record_failures(state: State, failed: Sequence[ServiceProgress]) -> list[Dep
             message = f"{'job ' if each.kind == 'job' else ''}{each.name} fails: {each.message}"
             replicas = tuple(
                 FailedReplica(container_id=task.id, node_id=task.node_id, message=task.message)
-                for task in each.culprits[:MOST_REPLICAS]
+                for task in each.culprits[:MAX_REPLICAS]
                 if task.node_id is not None
             )
         failures.append(

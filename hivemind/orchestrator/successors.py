@@ -11,7 +11,7 @@ from consensus.model.node import HostPort
 from consensus.model.task import Task
 from consensus.queries.restores import is_held
 from consensus.store.state import State
-from hivemind.orchestrator.replica_sets import ReplicaSet, fits, sets_of
+from hivemind.orchestrator.replica_sets import ReplicaSet, is_up_to_date, list_replica_sets
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.demand import Demand
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
@@ -28,7 +28,9 @@ def map_irreplaceable(state: State, app: App, replica_set: ReplicaSet, tasks: It
     successors = []
     for task in filter(state.serves, tasks):
         revision = replica_set.revisions[task.slot]
-        is_placed = any(other.node_id and fits(state, other, revision) for other in replica_set.slots[task.slot])
+        is_placed = any(
+            other.node_id and is_up_to_date(state, other, revision) for other in replica_set.slots[task.slot]
+        )
         if (app.rollout or task.revision != revision) and not is_placed:
             successors.append(replace(task, revision=revision, node_id=None))
     return _map_unplaceable(state, successors)
@@ -57,14 +59,19 @@ def _map_unplaceable(state: State, successors: list[Task]) -> dict[str, str]:
 
 def _omit_held(demand: Demand) -> Demand:
     ports = frozenset[HostPort]()
-    return replace(demand.hopeful(), cpu=0.0, memory_bytes=0, bound_ports=ports, host_ports=ports, devices=())
+    return replace(
+        demand.assume_unchecked_paths(), cpu=0.0, memory_bytes=0, bound_ports=ports, host_ports=ports, devices=()
+    )
 
 
 def explain_irreplaceable(state: State, app: App) -> str:
     """Return why the app's outdated replicas must keep serving, or "" if their replacements could start."""
-    for each in sets_of(state, app):
+    for each in list_replica_sets(state, app):
         old = (
-            task for slot, tasks in each.slots.items() for task in tasks if not fits(state, task, each.revisions[slot])
+            task
+            for slot, tasks in each.slots.items()
+            for task in tasks
+            if not is_up_to_date(state, task, each.revisions[slot])
         )
         if reasons := map_irreplaceable(state, app, each, old):
             return min(reasons.values())

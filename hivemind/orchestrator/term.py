@@ -4,7 +4,7 @@ A round starts when the replicated state or gossip changes, or when a stage's ti
 `batch_window_s` share a round, so that many reports lead to one plan. A round's commands change the state too, so
 rounds continue until nothing is left to do. Large plans are computed in a worker thread on the immutable state.
 
-While all nodes are healthy, a round caused only by a log entry skips the node checks: see `_Calm`.
+While all nodes are healthy, a round caused only by a log entry skips the node checks: see `_HealthyNodesCache`.
 """
 
 from __future__ import annotations
@@ -34,21 +34,21 @@ from hivemind.orchestrator.deps import Deps
 from hivemind.orchestrator.failed_replicas import add_output_of_run, with_failed_replicas
 from hivemind.orchestrator.observer import Observer
 from hivemind.orchestrator.pinger import Pinger
-from hivemind.orchestrator.plans import Job, Plans, Stage
-from runtime.supervision.containment import contain, contained, note_failures
-from runtime.supervision.problems import end_problem, note_problem
+from hivemind.orchestrator.plans import Plans, ReconcilerCall, Stage
+from runtime.supervision.containment import catch_and_report, collect_failed_units, report_error
+from runtime.supervision.problems import end_problem, record_problem
 from runtime.supervision.restarts import keep_running
 from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
 
-THREAD_FROM_SIZE = 1500
+MIN_THREAD_PLAN_SIZE = 1500
 """The plan size (nodes and tasks) from which a worker thread is used: about 5 ms of work. A thread costs 0.2 ms."""
 
 RECHECK_S = 1.0
 """Poll interval while the leader waits for something that causes no event, such as a learner catching up."""
 
-LONGEST_WAIT_S = 30.0
+MAX_WAIT_S = 30.0
 """Maximum sleep when waiting for a wall clock time, because that clock may be changed meanwhile."""
 
 RETRY_FAILED_S = 10.0
@@ -58,7 +58,7 @@ VOTER_TIMEOUT_S = 10.0
 HAND_OVER_TIMEOUT_S = 2.0
 
 
-class _Calm(Struct, frozen=True):
+class _HealthyNodesCache(Struct, frozen=True):
     """The cached finding that all nodes are ready, unsuspected and without conditions, and the voters are right.
 
     It holds until `nodes` or `cluster` changes, until anything but a log entry wakes the leader, or until `until_s`
@@ -89,7 +89,7 @@ class Term:
         self._woken = trio.Event()
         self._changing_voters = False
         self._retry_at_s = math.inf
-        self._calm: _Calm | None = None
+        self._calm: _HealthyNodesCache | None = None
         self._is_stirred = False
         """Whether anything but a log entry has woken the leader since the nodes were last checked."""
 
@@ -137,15 +137,15 @@ class Term:
         may_be_calm = False
         if not is_calm:
             self._calm, self._is_stirred = None, False
-            doubted = self._observer.look(nodes.values(), self._deps.members.views(), now_s)
+            doubted = self._observer.check_once(nodes.values(), self._deps.members.views(), now_s)
             pings.update(self._pinger.plan(doubted))
             may_be_calm = not doubted and all(n.status is NodeStatus.READY and not n.conditions for n in nodes.values())
-        self._cpu.look()
+        self._cpu.check_once()
         if trio.current_time() >= self._retry_at_s:
             self._retry_at_s = math.inf
             self._plans.everything(fsm.state)
         try:
-            with note_failures() as failed:
+            with collect_failed_units() as failed:
                 for stage in self._plans.stages(is_calm=is_calm):
                     planned_s, accepted = await self._run_stage(stage)
                     # Under constant changes, planning may use at most half of the time.
@@ -159,10 +159,10 @@ class Term:
             await trio.sleep(self._config.retry_pause_s)
             self._wake()
         if not is_calm:
-            self._look_at_voters(nursery)
+            self._check_voters(nursery)
         if may_be_calm and not self._changing_voters and not self._awaits_nodes():
             deadline_s = min((at_s for at_s in self._observer.deadlines_s() if at_s > now_s), default=math.inf)
-            self._calm = _Calm(nodes, cluster, min(now_s + RECHECK_S, deadline_s), deadline_s)
+            self._calm = _HealthyNodesCache(nodes, cluster, min(now_s + RECHECK_S, deadline_s), deadline_s)
         return pause_s
 
     async def _run_stage(self, stage: Stage) -> tuple[float, bool]:
@@ -177,12 +177,12 @@ class Term:
             started_s = trio.current_time()
             commands = await self._make(job)
         except Exception as error:
-            contain(f"stage {stage.__name__.strip('_').replace('_', ' ')}", error)
+            report_error(f"stage {stage.__name__.strip('_').replace('_', ' ')}", error)
             return 0.0, False
         return trio.current_time() - started_s, await self._propose(job.name, commands)
 
-    async def _make(self, job: Job) -> Sequence[AnyCommand]:
-        if job.size < THREAD_FROM_SIZE:
+    async def _make(self, job: ReconcilerCall) -> Sequence[AnyCommand]:
+        if job.size < MIN_THREAD_PLAN_SIZE:
             if job.size:
                 # Yield first: several stages in one step would block the event loop for too long.
                 await trio.lowlevel.checkpoint()
@@ -195,17 +195,17 @@ class Term:
         for command in commands:
             if isinstance(command, AdvanceDeployment) and command.move is Move.FAIL:
                 # The deployment must fail even if its replicas' last log lines cannot be attached.
-                with contained("last lines of failed replicas"):
+                with catch_and_report("last lines of failed replicas"):
                     command = await with_failed_replicas(command, self._deps.fsm.state, self._deps.last_lines)
             elif isinstance(command, RaiseAlert):
-                with contained("last lines of a failed run"):
+                with catch_and_report("last lines of a failed run"):
                     command = await add_output_of_run(command, self._deps.fsm.state, self._deps.last_lines)
             try:
                 committed = await self._deps.proposer.propose(command, timeout_s=self._config.propose_timeout_s)
             except ConsensusError:
                 raise
             except Exception as error:
-                contain(f"command {type(command).__name__} of stage {stage}", error)
+                report_error(f"command {type(command).__name__} of stage {stage}", error)
                 continue
             if isinstance(committed.outcome, Refusal):
                 # The state has changed since the plan was made, so the next round plans again.
@@ -214,7 +214,7 @@ class Term:
                 accepted = False
         return accepted
 
-    def _look_at_voters(self, nursery: trio.Nursery) -> None:
+    def _check_voters(self, nursery: trio.Nursery) -> None:
         if self._changing_voters:
             return
         raft, state = self._deps.raft, self._deps.fsm.state
@@ -236,7 +236,7 @@ class Term:
                     await raft.transfer_leadership(node_id, timeout_s=HAND_OVER_TIMEOUT_S)
         except RaftError as error:
             log.warning("voter_change_failed", change=repr(change), reason=str(error))
-            note_problem("voter_change_failed", str(error))
+            record_problem("voter_change_failed", str(error))
             await trio.sleep(RECHECK_S)
         else:
             end_problem("voter_change_failed")
@@ -262,5 +262,5 @@ class Term:
             deadlines_s.append(now_s + RECHECK_S)
         deadlines_s += self._plans.deadlines_s(state, now_s, self._deps.wall_s())
         if (due_at_s := self._plans.due_at_s) < math.inf:
-            deadlines_s.append(now_s + min(LONGEST_WAIT_S, max(0.0, due_at_s - self._deps.wall_s())))
+            deadlines_s.append(now_s + min(MAX_WAIT_S, max(0.0, due_at_s - self._deps.wall_s())))
         return min([*deadlines_s, self._retry_at_s])

@@ -8,13 +8,13 @@ from __future__ import annotations
 import math
 from functools import lru_cache
 
-from consensus.apply.backup import explain_absence
+from consensus.apply.backup import explain_node_unavailable
 from consensus.commands import BeginVerification, EndVerification
 from consensus.model.backup import BackupSchedule
 from consensus.model.schedule import last_due_s, next_due_s
 from consensus.store.state import State
 from hivemind.orchestrator.backups import compute_deadline_s, explain_loss
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 _find_due_s = lru_cache(maxsize=4096)(next_due_s)
 
@@ -39,13 +39,13 @@ class VerificationWatch:
             spec, run = schedule.spec, schedule.verifying
             if run is None and spec.verify_schedule is None:
                 continue
-            with contained(f"backup schedule {name}"):
+            with catch_and_report(f"backup schedule {name}"):
                 if (at_s := _compute_due_s(schedule)) > wall_s:
                     self.due_at_s = min(self.due_at_s, at_s)
                 if run is not None:
                     if error := explain_loss(state, schedule, run, wall_s):
                         commands.append(EndVerification(name, run.number, error))
-                elif at_s <= wall_s and not explain_absence(state, schedule):
+                elif at_s <= wall_s and not explain_node_unavailable(state, schedule):
                     instant_s = last_due_s(str(spec.verify_schedule), spec.time_zone, schedule.verified_until_s, wall_s)
                     commands.append(BeginVerification(name, instant_s or at_s))
         return commands

@@ -35,7 +35,7 @@ VoterChange = AddVoter | RemoveVoter | HandOver
 ZONE = "topology.zone"
 
 
-def voters_wanted(members: int) -> int:
+def desired_voter_count(members: int) -> int:
     """Return the desired number of voters for a cluster of `members` nodes."""
     return 5 if members >= 5 else 3 if members >= 3 else 1
 
@@ -60,14 +60,14 @@ def plan(
     if gone:
         return RemoveVoter(gone[0])
     candidates = _candidates(members, nodes, voters, caught_up)
-    wanted = voters_wanted(len(members))
+    wanted = desired_voter_count(len(members))
     missing = wanted - len(voters)
     if _leaves(nodes.get(self_id)) and (missing < 0 or not others or self_id not in nodes):
         # The leader must not remain as the only voter and then leave: the others could not elect a new one.
         return RemoveVoter(self_id) if others else AddVoter(candidates[0]) if candidates else None
     if missing < 0:
         return RemoveVoter(_surplus(others, nodes, voters))
-    lost = [voter for voter in others if _lost_for_good(nodes[voter], evidence.get(voter), config)]
+    lost = [voter for voter in others if _is_lost_past_grace(nodes[voter], evidence.get(voter), config)]
     if lost and candidates:
         return RemoveVoter(lost[0])
     if missing and candidates and len(candidates) >= (1 if len(voters) % 2 == 0 else 2):
@@ -143,5 +143,5 @@ def _leaves(leader: Node | None) -> bool:
     return leader is None or leader.draining or leader.status is NodeStatus.LEFT
 
 
-def _lost_for_good(node: Node, observed: Evidence | None, config: OrchestratorConfig) -> bool:
+def _is_lost_past_grace(node: Node, observed: Evidence | None, config: OrchestratorConfig) -> bool:
     return node.status is NodeStatus.LOST and observed is not None and observed.in_status_s >= config.voter_grace_s

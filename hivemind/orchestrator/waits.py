@@ -9,7 +9,7 @@ from consensus.commands import RaiseAlert, ResolveAlert, ResumeOperations
 from consensus.log.features import OPERATIONS
 from consensus.model.alert import AlertKind, Severity
 from consensus.queries import waits
-from consensus.queries.alerts import Problem, match_alerts
+from consensus.queries.alerts import Problem, reconcile_alerts
 from consensus.queries.claims import is_alive, list_operations
 from consensus.queries.operations import find_operation_conflict
 from consensus.store import lookups
@@ -43,7 +43,7 @@ class WaitWatch:
         if state.feature_level < OPERATIONS:
             return []
         stacks = {*state.list_terms(lookups.OPERATIONS_BY_STACK), *state.list_terms(lookups.ACTIVE_UPGRADES)}
-        due = collect("stack", sorted(stacks), lambda stack: [ResumeOperations(stack)] * _has_turn(state, stack))
+        due = collect("stack", sorted(stacks), lambda stack: [ResumeOperations(stack)] * _can_resume(state, stack))
         pause_s = _ALERTED_REVIEW_S if state.list_alerts(_KIND) else REVIEW_S
         if 0 <= wall_s - self._reviewed_s < pause_s:
             self._due_at_s = self._reviewed_s + pause_s
@@ -65,7 +65,7 @@ class WaitWatch:
                 message = "; ".join(each.describe() for each in named[:_MAX_NAMED])
                 problems[_KIND, subject] = Problem(Severity.WARNING, _name_resource(state, subject), message)
         self._reviewed_s, self._due_at_s = wall_s, wall_s + REVIEW_S if found else math.inf
-        return match_alerts(state, [_KIND], problems, wall_s)
+        return reconcile_alerts(state, [_KIND], problems, wall_s)
 
 
 def _list_waiters(state: State, stack: str, wall_s: float) -> list[waits.Waiter]:
@@ -84,7 +84,7 @@ def _name_resource(state: State, subject: str) -> str:
     return next((f"{kind}/{key}" for kind, table in tables for key in list_keys(state, table, subject)), subject)
 
 
-def _has_turn(state: State, stack: str) -> bool:
+def _can_resume(state: State, stack: str) -> bool:
     """Return whether `ResumeOperations` would change something."""
     for row in list_operations(state, stack):
         if not is_alive(state, row) or (row.is_waiting and find_operation_conflict(state, row) is None):

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from hivemind.peer.config import PeerConfig
 
 
-class Admission:
+class ConnectionLimiter:
     """Counts incoming connections, and rejects those over a limit.
 
     A connection counts as unauthenticated until its handshake (the hello exchange) completes. Members' calls and links
@@ -25,13 +25,13 @@ class Admission:
         self._streams: Counter[str] = Counter()
 
     @property
-    def stranger_count(self) -> int:
+    def unauthenticated_count(self) -> int:
         """The number of connections whose handshake has not completed."""
         return self._strangers.total()
 
     def enter(self, address: str) -> str | None:
         """Count a new connection and return None, or return the reason to close it immediately."""
-        if self.stranger_count >= self._config.max_handshakes:
+        if self.unauthenticated_count >= self._config.max_handshakes:
             return "too many handshakes at once"
         if self._strangers[address] >= self._config.max_handshakes_per_address:
             return "too many handshakes at once from this address"
@@ -40,9 +40,9 @@ class Admission:
 
     def known(self, address: str) -> None:
         """Stop counting a connection as unauthenticated, because its handshake completed or it was closed."""
-        _less(self._strangers, address)
+        _decrement(self._strangers, address)
 
-    def takes_stream(self, address: str) -> bool:
+    def accepts_stream(self, address: str) -> bool:
         return self._streams[address] < self._config.max_streams_per_address
 
     @contextmanager
@@ -52,7 +52,7 @@ class Admission:
         try:
             yield
         finally:
-            _less(self._streams, address)
+            _decrement(self._streams, address)
 
 
 class LogBudget:
@@ -77,7 +77,7 @@ class LogBudget:
         return True
 
 
-def _less(counter: Counter[str], key: str) -> None:
+def _decrement(counter: Counter[str], key: str) -> None:
     counter[key] -= 1
     if counter[key] <= 0:
         del counter[key]

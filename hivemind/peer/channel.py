@@ -16,14 +16,14 @@ from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import ConnectionLost
 from hivemind.peer.identity import Identity
 from hivemind.peer.links import Links
-from hivemind.peer.lost_machines import LostMachines
+from hivemind.peer.lost_machines import DeadPeerDetector
 from hivemind.peer.messages import Claim, Request, plain_copy
 from hivemind.peer.metrics import Counters, PeerMetrics
 from hivemind.peer.removal_notices import RemovalNotices
 from hivemind.peer.resumption import ResumableCalls
 from hivemind.peer.server import PeerServer
 from hivemind.peer.services import CallHandler, ClaimCheck, LinkReceiver, Services, StreamHandler, unknown_service
-from hivemind.peer.stream import PeerStream, memory_duplex_pair, serve_to_end
+from hivemind.peer.stream import PeerStream, finish_stream, memory_duplex_pair
 from hivemind.peer.trust import Trust
 from runtime.network.send_queue import widen_send_queue
 from runtime.peers.errors import PeerRefusal, PeerTimeout, PeerUnreachable
@@ -61,7 +61,7 @@ class PeerChannel:
         self._services = Services()
         self._dialler = Dialler(self._trust, resolve, self._config, self._counters, claim)
         self._links = Links(self._dialler, self._services, self._config, self._counters, rng)
-        self._lost = LostMachines()
+        self._lost = DeadPeerDetector()
         self._dial_limits: dict[str, trio.CapacityLimiter] = {}
         self._open_streams = 0
         self._calls: CallPool | None = None
@@ -302,4 +302,4 @@ class PeerChannel:
                 await self._services.stream(self.node_id, service, request, stream)
             except PeerRefusal as error:
                 refusal = error
-            await serve_to_end(stream, refusal, linger_s=self._config.stream_linger_s)
+            await finish_stream(stream, refusal, linger_s=self._config.stream_linger_s)

@@ -15,7 +15,7 @@ from hivemind.peer.identity import Identity
 from hivemind.peer.messages import DUPLICATE, REMOVED, Claim, Failure, Hello, Kind, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
 from hivemind.peer.removal_notices import RemovalNotices
-from hivemind.peer.tls import TlsFailed, TlsRefused, handshake, tune
+from hivemind.peer.tls import TlsFailed, TlsRefused, enable_keepalive, handshake
 from hivemind.peer.tls_stream import TlsStream
 from hivemind.peer.trust import Trust
 from runtime.peers.errors import (
@@ -177,5 +177,5 @@ async def connect_tcp(node_id: str, address: tuple[str, int]) -> trio.SocketStre
         reason = os.strerror(cause.errno) if cause.errno and cause.errno > 0 else cause.strerror or cause
         kind = PortClosed if isinstance(cause, ConnectionRefusedError) else PeerUnreachable
         raise kind(node_id, f"cannot connect to {host}:{port}: {reason}") from error
-    tune(stream)
+    enable_keepalive(stream)
     return stream

@@ -16,7 +16,7 @@ from hivemind.peer.tls import TlsRefused, explain
 from hivemind.peer.tls_stream import TlsStream
 from runtime.network.bulk import Bytes, Steps
 
-LEFT_LOOK_S = 3.0
+HANGUP_POLL_S = 3.0
 
 
 class ConnectionLost(Exception):
@@ -123,7 +123,7 @@ class Connection:
         poll = select.poll()
         poll.register(self.stream.transport_stream.socket, select.POLLRDHUP)
         while not poll.poll(0):  # noqa: ASYNC110 (trio waits only for data, of which there is some)
-            await trio.sleep(LEFT_LOOK_S)
+            await trio.sleep(HANGUP_POLL_S)
 
     async def receive_batch(self) -> list[Message] | None:
         """Read once, and return the completed messages, or None at the end of the stream. Raises `ConnectionLost`.

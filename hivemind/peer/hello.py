@@ -32,7 +32,7 @@ class LocalNode(msgspec.Struct, frozen=True):
     max_version: int = MAX_VERSION
 
 
-def answer_hello(hello: Hello, certificate: CertificateName | None, us: LocalNode) -> Welcome | Refused:
+def respond_to_hello(hello: Hello, certificate: CertificateName | None, us: LocalNode) -> Welcome | Refused:
     """Validate a client's hello, and return the server's response.
 
     `certificate` has the names in the client's verified certificate, or is None if the client has none.

@@ -137,7 +137,7 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         start_s, end_s = self.valid_from_s, self.certificate.not_valid_after_utc.timestamp()
         return now_s >= end_s - min(end_s - start_s, CERTIFICATE_LIFETIME_S) / 3
 
-    def is_early(self, now_s: float) -> bool:
+    def is_not_yet_valid(self, now_s: float) -> bool:
         """Whether the certificate is not valid yet."""
         return now_s < self.valid_from_s
 

@@ -23,7 +23,7 @@ from hivemind.peer.metrics import Counters
 from hivemind.peer.outbox import Outbox
 from hivemind.peer.resumption import ResumableCalls
 from hivemind.peer.services import LinkReceiver, Services
-from hivemind.peer.stream import PeerStream, serve_to_end
+from hivemind.peer.stream import PeerStream, finish_stream
 from runtime.network.send_queue import widen_send_queue
 from runtime.peers.errors import FrameTooLarge, PeerRefusal
 
@@ -112,12 +112,12 @@ class InboundCalls:
         try:
             with scope:
                 async with self._slots:
-                    frame = await self._answer(request)
+                    frame = await self._build_response(request)
                 await self._outbox.put(frame)
         finally:
             del self._running[request.id]
 
-    async def _answer(self, request: Request) -> bytes:
+    async def _build_response(self, request: Request) -> bytes:
         self._counters.calls_served += 1
         # Check on every call: a connection outlives its node's removal, and would otherwise serve keys issued after it.
         if (reason := self._services.why_removed(self._peer)) is not None:
@@ -218,4 +218,4 @@ async def serve_stream(connection: Connection, peer: str, services: Services, co
             await services.stream(peer, request.service, request.body, stream, request.index)
         except PeerRefusal as error:
             refusal = error
-        await serve_to_end(stream, refusal, linger_s=config.stream_linger_s)
+        await finish_stream(stream, refusal, linger_s=config.stream_linger_s)

@@ -17,13 +17,13 @@ from hivemind.peer.client import connect_tcp
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
 from hivemind.peer.hello import MAX_VERSION, MIN_VERSION, refusal_error
-from hivemind.peer.messages import MET, Failure, Hello, Refused, Request, Response, Welcome
+from hivemind.peer.messages import IDENTIFY_ONLY, Failure, Hello, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
 from hivemind.peer.names import certificate_name
 from hivemind.peer.tls import TlsFailed, TlsRefused, handshake
 from hivemind.peer.tls_stream import HTTP, TlsStream
 from hivemind.peer.token import JoinToken
-from hivemind.peer.vouch import NONCE_BYTES, UNFOUNDED, Vouch, VouchAnswer, is_proof
+from hivemind.peer.vouch import NO_CLUSTER_ID, NONCE_BYTES, Vouch, VouchResponse, is_proof
 from runtime.peers.errors import (
     CertificateInvalid,
     PeerIncompatible,
@@ -34,7 +34,7 @@ from runtime.peers.errors import (
 )
 
 
-class Met(Struct, frozen=True):
+class UnverifiedPeer(Struct, frozen=True):
     """The ids and certificate that a node presented to an unauthenticated client. None of it is verified."""
 
     node_id: str
@@ -43,7 +43,7 @@ class Met(Struct, frozen=True):
     address: tuple[str, int]
 
 
-async def meet(address: tuple[str, int], *, node_id: str, config: PeerConfig | None = None) -> Met:
+async def identify_peer(address: tuple[str, int], *, node_id: str, config: PeerConfig | None = None) -> UnverifiedPeer:
     """Ask the node at `address` for its node id, cluster id and certificate. The response is not verified.
 
     Raises:
@@ -56,16 +56,16 @@ async def meet(address: tuple[str, int], *, node_id: str, config: PeerConfig | N
         try:
             welcome = await _greet(connection, where, node_id)
             certificate = x509.load_der_x509_certificate(connection.peer_certificate_der() or b"")
-            await connection.send(Refused(MET, "this node only checked the peer's identity"))
+            await connection.send(Refused(IDENTIFY_ONLY, "this node only checked the peer's identity"))
         except (ConnectionLost, ValueError) as error:
             raise PeerUnreachable(where, str(error)) from error
         finally:
             await connection.aclose()
-        return Met(welcome.node_id, welcome.cluster_id, certificate, address)
-    raise _no_answer(where, config)
+        return UnverifiedPeer(welcome.node_id, welcome.cluster_id, certificate, address)
+    raise _timeout_error(where, config)
 
 
-async def request_vouch(
+async def request_secret_proof(
     address: tuple[str, int], join_secret: str, *, node_id: str, config: PeerConfig | None = None
 ) -> tuple[Vouch, JoinToken | None]:
     """Challenge the node at `address` to prove that it knows the join secret, without sending the secret.
@@ -84,7 +84,7 @@ async def request_vouch(
             welcome = await _greet(connection, where, node_id)
             nonce = secrets.token_bytes(NONCE_BYTES)
             await connection.send(Request(1, "vouch", {"nonce": nonce}))
-            answer = msgspec.convert(_answer(where, await connection.receive()), VouchAnswer)
+            answer = msgspec.convert(_unwrap_response(where, await connection.receive()), VouchResponse)
             for pem in welcome.ca_pems[:8]:
                 token = JoinToken(fingerprint(load_certificate(pem)), join_secret)
                 if is_proof(answer.proof, join_secret, nonce=nonce, fingerprint=token.fingerprint, vouch=answer.vouch):
@@ -97,7 +97,7 @@ async def request_vouch(
             raise PeerUnreachable(where, str(error)) from error
         finally:
             await connection.aclose()
-    raise _no_answer(where, config)
+    raise _timeout_error(where, config)
 
 
 async def request_join(
@@ -123,14 +123,14 @@ async def request_join(
         PeerTimeout: there was no response in time. It is `ambiguous` unless nothing was sent.
     """
     config = config or PeerConfig()
-    joining = _Joining(f"{seed[0]}:{seed[1]}", token, config)
+    joining = _JoinAttempt(f"{seed[0]}:{seed[1]}", token, config)
     with trio.move_on_after(timeout_s):
         request = {"node_id": node_id, "secret": token.secret, "csr_pem": csr_pem, "body": body}
         return await joining.run(seed, node_id, request)
     raise PeerTimeout(joining.where, "join", timeout_s, ambiguous=joining.sent)
 
 
-class _Joining:
+class _JoinAttempt:
     def __init__(self, where: str, token: JoinToken, config: PeerConfig) -> None:
         self.where = where
         self.sent = False
@@ -142,13 +142,13 @@ class _Joining:
         with trio.move_on_after(self._config.connect_timeout_s):
             connection = await _connect(self.where, seed, self._config)
         if connection is None:
-            raise _no_answer(self.where, self._config)
+            raise _timeout_error(self.where, self._config)
         try:
             await self._check_seed(connection, node_id)
             connection.allow(self._config.max_frame_bytes)
             self.sent = True
             await connection.send(Request(1, "join", request))
-            return _answer(self.where, await connection.receive())
+            return _unwrap_response(self.where, await connection.receive())
         except ConnectionLost as error:
             raise PeerUnreachable(self.where, str(error), ambiguous=self.sent) from error
         finally:
@@ -156,7 +156,7 @@ class _Joining:
 
     async def _check_seed(self, connection: Connection, node_id: str) -> None:
         welcome = await _greet(connection, self.where, node_id)
-        if welcome.cluster_id == UNFOUNDED:
+        if welcome.cluster_id == NO_CLUSTER_ID:
             raise PeerUnreachable(self.where, "it belongs to no cluster yet")
         try:
             check_seed(connection.peer_certificate_der() or b"", welcome, self._token, now_s=time.time())
@@ -165,7 +165,7 @@ class _Joining:
             raise PeerUntrusted(self.where, str(error)) from error
 
 
-def _answer(where: str, message: object) -> dict[str, Any]:
+def _unwrap_response(where: str, message: object) -> dict[str, Any]:
     match message:
         case Response(_, dict() as answer):
             return answer
@@ -180,7 +180,7 @@ async def _connect(where: str, address: tuple[str, int], config: PeerConfig) -> 
 
     Raises `PeerUnreachable`, or `PeerIncompatible` if the port belongs to an HTTP server.
     """
-    stream = TlsStream(await connect_tcp(where, address), _stranger_context())
+    stream = TlsStream(await connect_tcp(where, address), _unverified_context())
     try:
         await handshake(stream)
         if stream.speaks_http:
@@ -210,7 +210,7 @@ async def _greet(connection: Connection, where: str, node_id: str) -> Welcome:
             raise PeerUnreachable(where, "it did not respond to our hello")
 
 
-def _no_answer(where: str, config: PeerConfig) -> PeerUnreachable:
+def _timeout_error(where: str, config: PeerConfig) -> PeerUnreachable:
     return PeerUnreachable(where, f"no response to TCP and TLS within {config.connect_timeout_s:g} s")
 
 
@@ -236,7 +236,7 @@ def check_seed(leaf_der: bytes, welcome: Welcome, token: JoinToken, *, now_s: fl
         )
 
 
-def _stranger_context() -> ssl.SSLContext:
+def _unverified_context() -> ssl.SSLContext:
     """Return the TLS context of a joining node, which knows no CA yet and so verifies nothing.
 
     :func:`check_seed` verifies the certificate after the handshake.

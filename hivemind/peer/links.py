@@ -105,11 +105,11 @@ class Link:
             with self._scope:
                 if after is not None:
                     await after.ended.wait()
-                await self._keep()
+                await self._stay_connected()
         finally:
             self.ended.set()
 
-    async def _keep(self) -> None:
+    async def _stay_connected(self) -> None:
         connection = await self._connect(was_up=False)
         while True:
             since_s = trio.current_time()

@@ -15,8 +15,8 @@ import trio
 
 log = structlog.get_logger()
 
-_LOOK_S = 5.0
-_MOST_UNANSWERED = 7
+_POLL_S = 5.0
+_MAX_UNACKNOWLEDGED = 7
 """The number of unacknowledged retransmissions or window probes after which the peer counts as dead.
 
 With the kernel's exponential backoff, they take about 25 s.
@@ -26,8 +26,8 @@ _RETRANSMITS, _PROBES = 2, 3
 """Byte offsets in `struct tcp_info` (linux/tcp.h)."""
 
 
-class LostMachines:
-    def __init__(self, *, most_unanswered: int = _MOST_UNANSWERED, look_s: float = _LOOK_S) -> None:
+class DeadPeerDetector:
+    def __init__(self, *, most_unanswered: int = _MAX_UNACKNOWLEDGED, look_s: float = _POLL_S) -> None:
         self._most_unanswered = most_unanswered
         self._look_s = look_s
         self._streams: set[trio.SocketStream] = set()
@@ -48,12 +48,12 @@ class LostMachines:
             for stream in self._streams:
                 # The stream may already be closed.
                 with suppress(OSError, trio.ClosedResourceError):
-                    if unanswered(stream) >= self._most_unanswered:
+                    if count_unacknowledged(stream) >= self._most_unanswered:
                         log.warning("peer_machine_lost", address=str(stream.socket.getpeername()[0]))
                         stream.socket.shutdown(socket.SHUT_RDWR)
 
 
-def unanswered(stream: trio.SocketStream) -> int:
+def count_unacknowledged(stream: trio.SocketStream) -> int:
     """Return how many consecutive packets the peer has not acknowledged. Raises OSError.
 
     A peer whose reader merely pauses still acknowledges them.

@@ -64,7 +64,7 @@ NAME_IN_USE = "name_in_use"
 """The `Refused` code for a daemon that must retry, because it is not yet known whether it is a duplicate."""
 
 
-MET = "met"
+IDENTIFY_ONLY = "met"
 """The `Refused` code that closes a connection that was opened only to identify the peer."""
 
 

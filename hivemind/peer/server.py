@@ -10,22 +10,32 @@ from collections.abc import Callable
 import structlog
 import trio
 
-from hivemind.peer.admission import Admission, LogBudget
+from hivemind.peer.admission import ConnectionLimiter, LogBudget
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.hello import answer_hello
+from hivemind.peer.hello import respond_to_hello
 from hivemind.peer.inbound import InboundCalls, InboundLinks, serve_stream
-from hivemind.peer.lost_machines import LostMachines
-from hivemind.peer.messages import DUPLICATE, MET, REMOVED, Failure, Hello, Refused, Request, Response, Welcome
+from hivemind.peer.lost_machines import DeadPeerDetector
+from hivemind.peer.messages import (
+    DUPLICATE,
+    IDENTIFY_ONLY,
+    REMOVED,
+    Failure,
+    Hello,
+    Refused,
+    Request,
+    Response,
+    Welcome,
+)
 from hivemind.peer.metrics import Counters
 from hivemind.peer.names import CertificateName
 from hivemind.peer.resumption import ResumableCalls
-from hivemind.peer.services import Services, guarded
-from hivemind.peer.tls import TlsFailed, TlsRefused, handshake, linger, tune
+from hivemind.peer.services import Services, call_handler
+from hivemind.peer.tls import TlsFailed, TlsRefused, enable_keepalive, handshake, linger
 from hivemind.peer.tls_stream import TlsStream
 from hivemind.peer.trust import Trust
 from runtime.peers.errors import CertificateInvalid, PeerRefusal
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
 
@@ -41,7 +51,7 @@ class PeerServer:
         config: PeerConfig,
         counters: Counters,
         peer_seen: Callable[[str], None],
-        lost: LostMachines,
+        lost: DeadPeerDetector,
     ) -> None:
         self._trust = trust
         self._services = services
@@ -50,7 +60,7 @@ class PeerServer:
         self._counters = counters
         self._peer_seen = peer_seen
         self._lost = lost
-        self._admission = Admission(config)
+        self._admission = ConnectionLimiter(config)
         self._log_budget = LogBudget()
         self._links = InboundLinks(services, config)
 
@@ -62,7 +72,7 @@ class PeerServer:
                     stream = await listener.accept()
                 except OSError as error:
                     log.warning("peer_accept_failed", error=str(error))
-                    note_problem("peer_accept_failed", str(error))
+                    record_problem("peer_accept_failed", str(error))
                     await trio.sleep(self._config.accept_backoff_s)
                 else:
                     nursery.start_soon(self._admit, stream)
@@ -71,7 +81,7 @@ class PeerServer:
         self._counters.accepted += 1
         try:
             address = str(stream.socket.getpeername()[0])
-            tune(stream)
+            enable_keepalive(stream)
         except OSError:
             # The client has already disconnected.
             await trio.aclose_forcefully(stream)
@@ -164,7 +174,7 @@ class PeerServer:
             certificate = self._trust.check_peer(der) if der else None
         except CertificateInvalid as error:
             return Refused("untrusted", str(error))
-        answer = answer_hello(hello, certificate, self._trust.us)
+        answer = respond_to_hello(hello, certificate, self._trust.us)
         if isinstance(answer, Refused):
             return answer
         reason = None if hello.kind == "join" else self._services.why_removed(hello.node_id)
@@ -172,7 +182,7 @@ class PeerServer:
             return Refused(REMOVED, reason)
         if hello.kind == "stream" and not self._services.has_stream(hello.service):
             return Refused("unknown_service", f"there is no stream service {hello.service}")
-        if hello.kind == "stream" and not self._admission.takes_stream(address):
+        if hello.kind == "stream" and not self._admission.accepts_stream(address):
             return Refused("too_many_streams", "it has too many streams from this address")
         if hello.kind == "link" and self._services.receiver is None:
             return Refused("not_listening", "it does not accept links yet")
@@ -185,16 +195,18 @@ class PeerServer:
     async def _join(self, connection: Connection, address: str) -> None:
         message = await connection.receive()
         match message:
-            case Request(call_id, service, body) if (handler := self._services.for_strangers(service)) is not None:
+            case Request(call_id, service, body) if (
+                handler := self._services.get_unauthenticated_handler(service)
+            ) is not None:
                 try:
-                    reply: Response | Failure = Response(call_id, await guarded(handler, address, service, body))
+                    reply: Response | Failure = Response(call_id, await call_handler(handler, address, service, body))
                 except PeerRefusal as refusal:
                     self._refused(address, f"{service} rejected: {refusal.message}")
                     reply = Failure(call_id, refusal.code, refusal.message)
                 connection.allow(self._config.max_frame_bytes)
                 await connection.send(reply)
                 await linger(connection.stream.transport_stream)
-            case Refused(code, _) if code == MET:
+            case Refused(code, _) if code == IDENTIFY_ONLY:
                 return
             case Refused(_, text):
                 self._refused(address, f"the joiner refused us: {text}")

@@ -62,7 +62,7 @@ class Services:
         if index and self.wait_for_index is not None:
             await self.wait_for_index(index)
 
-    def for_strangers(self, service: str) -> CallHandler | None:
+    def get_unauthenticated_handler(self, service: str) -> CallHandler | None:
         """Return the handler of a service that unauthenticated peers may call, or None."""
         return {"join": self.join, "vouch": self.vouch}.get(service)
 
@@ -75,7 +75,7 @@ class Services:
         if handler is None:
             raise unknown_service(service)
         await self._catch_up(index)
-        return await guarded(handler, peer, service, body)
+        return await call_handler(handler, peer, service, body)
 
     async def stream(self, peer: str, service: str, request: Any, stream: PeerStream, index: int = 0) -> None:
         """Run a stream handler. Raises `PeerRefusal` as :meth:`call` does.
@@ -98,7 +98,7 @@ class Services:
             raise _internal(peer, service, error) from error
 
 
-async def guarded(handler: CallHandler, peer: str, service: str, body: Any) -> Any:
+async def call_handler(handler: CallHandler, peer: str, service: str, body: Any) -> Any:
     """Call a handler and return its result. Log any unexpected exception, and convert it to `PeerRefusal`."""
     try:
         return await handler(peer, body)

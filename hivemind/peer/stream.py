@@ -7,7 +7,7 @@ from typing import Protocol
 
 import trio
 
-from hivemind.peer.connection import LEFT_LOOK_S, ConnectionLost
+from hivemind.peer.connection import HANGUP_POLL_S, ConnectionLost
 from hivemind.peer.messages import Data, Eof, Message, Refused
 from runtime.network.bulk import Bytes, Steps
 from runtime.peers.errors import PeerRefusal, PeerUnreachable
@@ -182,7 +182,7 @@ class MemoryDuplex:
 
     async def left(self) -> None:
         while self._incoming.statistics().open_send_channels:  # noqa: ASYNC110 (channels have no event for it)
-            await trio.sleep(LEFT_LOOK_S)
+            await trio.sleep(HANGUP_POLL_S)
 
     def discard_unsent(self) -> None:
         """Do nothing, because the other end sees immediately that this end is closed."""
@@ -200,7 +200,7 @@ def memory_duplex_pair(max_messages: int = 8) -> tuple[MemoryDuplex, MemoryDuple
     return MemoryDuplex(send_a, receive_b), MemoryDuplex(send_b, receive_a)
 
 
-async def serve_to_end(stream: PeerStream, refusal: PeerRefusal | None, *, linger_s: float) -> None:
+async def finish_stream(stream: PeerStream, refusal: PeerRefusal | None, *, linger_s: float) -> None:
     """Finish a stream after its handler has returned: send EOF or the refusal, and wait for the peer to close.
 
     Closing with unread input would reset the connection, and data in flight could be lost.

@@ -61,7 +61,7 @@ def explain(error: BaseException) -> TlsRefused | TlsFailed:
     return TlsFailed(f"the connection was lost ({cause or error})" if str(cause or error) else "connection lost")
 
 
-def tune(stream: trio.SocketStream) -> None:
+def enable_keepalive(stream: trio.SocketStream) -> None:
     """Enable TCP keepalive, so that a dead peer is detected on an idle connection within about 25 s."""
     stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     # TCP_USER_TIMEOUT would also break a stream whose reader only pauses.

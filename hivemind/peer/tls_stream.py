@@ -14,7 +14,7 @@ import ssl
 import trio
 
 from runtime.network.bulk import Bytes, Steps, Wait, in_event_loop
-from runtime.network.gathering import gathered
+from runtime.network.gathering import wait_for_bytes
 
 _READ_BYTES = 64 * 1024
 _RECORD_BYTES = 17 * 1024
@@ -199,7 +199,7 @@ class TlsStream(trio.abc.AsyncResource):
         while True:
             try:
                 if expected_bytes > _RECORD_BYTES:
-                    await gathered(self._socket, min(expected_bytes, _AT_ONCE_BYTES), _GATHER_S)
+                    await wait_for_bytes(self._socket, min(expected_bytes, _AT_ONCE_BYTES), _GATHER_S)
                 await trio.lowlevel.wait_readable(self._socket)
                 return os.read(self._socket.fileno(), max(_READ_BYTES, min(expected_bytes, _AT_ONCE_BYTES)))
             except BlockingIOError:

@@ -26,7 +26,7 @@ from hivemind.peer.token import JoinToken
 from runtime.peers.errors import PeerRefusal
 
 NONCE_BYTES = 32
-UNFOUNDED = "unfounded"
+NO_CLUSTER_ID = "unfounded"
 """The cluster id in the certificates of nodes that have no cluster yet."""
 
 _SALT = b"hivemind join secret 1"
@@ -48,7 +48,7 @@ class Vouch(Struct, frozen=True):
     seeds: str = ""
 
 
-def join_secret_of(shared_secret: str) -> str:
+def derive_join_secret(shared_secret: str) -> str:
     """Derive the join secret (64 hex digits) from the shared secret. Takes about 0.1 s of CPU and 32 MiB."""
     key = hashlib.scrypt(shared_secret.encode(), salt=_SALT, n=2**15, r=8, p=1, maxmem=2**26, dklen=32)
     return key.hex()
@@ -68,12 +68,12 @@ class VouchRequest(Struct, frozen=True):
     nonce: bytes
 
 
-class VouchAnswer(Struct, frozen=True):
+class VouchResponse(Struct, frozen=True):
     vouch: Vouch
     proof: bytes
 
 
-def vouching(request: Any, vouch: Vouch, token: JoinToken) -> dict[str, Any]:
+def respond_to_challenge(request: Any, vouch: Vouch, token: JoinToken) -> dict[str, Any]:
     """Return the authenticated response to a peer's challenge.
 
     This node's certificate must have been issued by the token's CA.
@@ -87,7 +87,7 @@ def vouching(request: Any, vouch: Vouch, token: JoinToken) -> dict[str, Any]:
         raise PeerRefusal("invalid", f"invalid request: {error}") from error
     if len(nonce) != NONCE_BYTES:
         raise PeerRefusal("invalid", f"the nonce has {len(nonce)} bytes: expected {NONCE_BYTES}")
-    answer = VouchAnswer(vouch, proof(token.secret, nonce=nonce, fingerprint=token.fingerprint, vouch=vouch))
+    answer = VouchResponse(vouch, proof(token.secret, nonce=nonce, fingerprint=token.fingerprint, vouch=vouch))
     plain = msgspec.to_builtins(answer, builtin_types=(bytes,))
     assert isinstance(plain, dict)
     return plain

@@ -12,8 +12,8 @@ from consensus.apply.draft import Draft
 from consensus.commands import SetMaintenance
 from consensus.log.entry import CommandId
 from consensus.model.app import App
-from consensus.model.namespace import in_command, short
-from consensus.model.node import Node, NodeStatus, name_nodes
+from consensus.model.namespace import format_for_command, short
+from consensus.model.node import Node, NodeStatus, format_node_ids
 from consensus.model.task import Task, TaskState
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.drain import count_available, is_held
@@ -25,7 +25,7 @@ from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
 from hivemind.orchestrator.scheduler.snapshot import describe_tasks, take_snapshot
-from hivemind.orchestrator.volumes.groups import Layout
+from hivemind.orchestrator.volumes.groups import MountLayout
 from hivemind.orchestrator.volumes.handovers import explain_unavailable, list_targets
 
 
@@ -41,7 +41,7 @@ class AddressHolders(Struct, frozen=True):
     fit: set[str]
 
 
-def list_gaps(
+def list_downtime(
     state: State, node_id: str, voters: Collection[str], up: Collection[str], addresses: Mapping[str, AddressHolders]
 ) -> list[str]:
     """Describe each outage that draining and rebooting the node now would cause.
@@ -51,9 +51,9 @@ def list_gaps(
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1))
     apply_command(draft, SetMaintenance(node_id=node_id, enable=True, drain=True))
     drained = draft.state
-    quorum = "" if can_pass_vote(state, node_id, voters, up) else explain_quorum_loss(node_id, voters, up)
+    quorum = "" if can_transfer_vote(state, node_id, voters, up) else explain_quorum_loss(node_id, voters, up)
     holds = (hold.message for hold in list_holds(drained, node_id) if hold.blocked)
-    gaps = (quorum, *_list_stopped_apps(drained, node_id), *holds, *_list_dark_addresses(node_id, addresses))
+    gaps = (quorum, *_list_stopped_apps(drained, node_id), *holds, *_list_unserved_addresses(node_id, addresses))
     return list(dict.fromkeys(filter(None, gaps)))
 
 
@@ -63,11 +63,11 @@ def explain_quorum_loss(node_id: str, voters: Collection[str], up: Collection[st
     down = [voter for voter in others if voter not in up]
     if node_id not in voters or len(others) - len(down) > len(voters) // 2:
         return ""
-    cause = f"voter {name_nodes(down)} is not ready" if down else "too few other nodes are voters"
+    cause = f"voter {format_node_ids(down)} is not ready" if down else "too few other nodes are voters"
     return f"the cluster would lose its quorum: {cause}"
 
 
-def can_pass_vote(state: State, node_id: str, voters: Collection[str], up: Collection[str]) -> bool:
+def can_transfer_vote(state: State, node_id: str, voters: Collection[str], up: Collection[str]) -> bool:
     """Return whether a drain would transfer the node's Raft vote to another node, as in a two-node cluster."""
     heirs = (node for node in _list_others(state, node_id) if node.id in up and not node.draining)
     return node_id in voters and len(voters) < 3 and all(each in up for each in voters) and any(heirs)
@@ -77,7 +77,7 @@ def _list_others(state: State, node_id: str) -> list[Node]:
     return [node for node in state.nodes.values() if node.id != node_id and node.status is NodeStatus.READY]
 
 
-def _list_dark_addresses(node_id: str, addresses: Mapping[str, AddressHolders]) -> Iterator[str]:
+def _list_unserved_addresses(node_id: str, addresses: Mapping[str, AddressHolders]) -> Iterator[str]:
     for address, holders in addresses.items():
         if node_id in holders.held | holders.fit and not holders.fit - {node_id}:
             yield f"no other node is ready to hold the floating address {address}"
@@ -96,7 +96,7 @@ def _list_stopped_apps(state: State, node_id: str) -> Iterator[str]:
     for name, reasons in sorted(stuck.items()):
         app = state.apps[name]
         left = count_available(state, app) - len(reasons)
-        if left < (1 if app.spec.is_global else max(1, app.spec.least_available)):
+        if left < (1 if app.spec.is_global else max(1, app.spec.min_available_count)):
             loss = "stop" if left <= 0 else f"have only {left} of {app.spec.replicas} replicas"
             yield f"app {_name(app)} would {loss}: {reasons[0]}"
 
@@ -115,7 +115,7 @@ def _explain_stuck(state: State, tasks: list[Task]) -> Iterator[tuple[Task, str]
                 yield task, reason
         elif volumes := list_stranded_volumes(state, task):
             volume = volumes[0]
-            command = f"`hivemind volume update {in_command(volume.name, volume.namespace)} --copies 2`"
+            command = f"`hivemind volume update {format_for_command(volume.name, volume.namespace)} --copies 2`"
             advice = f" ({command} makes one)" if volume.type == "local" and not app.spec.is_global else ""
             yield task, f"its volume {short(volume.name)} has no replica on another node{advice}"
         elif not state.serves(task):
@@ -138,6 +138,6 @@ def _explain_immovable(state: State, group: VolumeGroup) -> str:
     volume = f"its volume {short(group.volumes[0])}"
     if not count_complete_copies(state, group):
         return f"{volume} has no complete replica on a ready node"
-    if not list_targets(state, group, Layout(state).make_hosts(group.volumes)):
+    if not list_targets(state, group, MountLayout(state).make_hosts(group.volumes)):
         return f"no other node can take {volume} and run its apps"
     return explain_unavailable(state, group)

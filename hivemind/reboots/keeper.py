@@ -8,7 +8,7 @@ from functools import partial
 import structlog
 import trio
 
-from api.interfaces.reboots import CHECK_REBOOT, RebootObstacles
+from api.interfaces.reboots import CHECK_REBOOT, RebootBlockers
 from consensus.commands import DelayReboot, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import NodeStatus
@@ -20,24 +20,24 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
-from hivemind.reboots.gaps import list_gaps
+from hivemind.reboots.gaps import list_downtime
 from hivemind.reboots.machine import MACHINE_STATUS, REBOOT, MachineStatus
-from hivemind.reboots.stages import Observation, SendOrder, decide, explain_unable
-from hivemind.reboots.survey import ask_nodes, survey_addresses
+from hivemind.reboots.stages import Observation, SendRebootRequest, decide, explain_unable
+from hivemind.reboots.survey import fetch_address_holders, query_nodes
 from runtime.container_access import GatewayError
 from runtime.peers.nodes import Nodes
 
 log = structlog.get_logger()
 
-_LOOK_AGAIN_S = 1.0
-_NEW_LEADER_S = 60.0
+_POLL_INTERVAL_S = 1.0
+_NEW_LEADER_GRACE_S = 60.0
 """The grace period after a leader change, during which no stage times out.
 
 A single node becomes the leader shortly before it is ready again.
 """
 
 
-class RebootKeeper:
+class RebootController:
     """Drives rolling reboots. It runs on every node, but acts only on the leader.
 
     `proposer` must submit only to this node's own Raft instance.
@@ -57,13 +57,13 @@ class RebootKeeper:
         """Run until cancelled."""
         await while_leading(self._raft, lambda _term: self._lead())
 
-    async def _check(self, node_ids: list[str]) -> RebootObstacles:
+    async def _check(self, node_ids: list[str]) -> RebootBlockers:
         state, voters = self._fsm.state, self._raft.voters
         ready = {node.id for node in state.nodes.values() if node.status is NodeStatus.READY}
         last = [run.step.node_id for run in state.reboots.values() if run.status != "running"]
-        machines = await ask_nodes(self._nodes, ready & {*node_ids, *voters, *last}, MACHINE_STATUS)
-        up, addresses = _list_up(state, voters, machines), await survey_addresses(self._nodes, state)
-        found = RebootObstacles([], [])
+        machines = await query_nodes(self._nodes, ready & {*node_ids, *voters, *last}, MACHINE_STATUS)
+        up, addresses = _list_up(state, voters, machines), await fetch_address_holders(self._nodes, state)
+        found = RebootBlockers([], [])
         if (running := find_running_reboot(state)) is not None:
             found.problems.append(f"the reboot of node {running.step.node_id} is in progress")
         # A run that timed out or was cancelled cannot withdraw its reboot request. That is harmless only if the new run
@@ -77,7 +77,7 @@ class RebootKeeper:
                 continue
             if problem := explain_unable(state.nodes[node_id], machines.get(node_id)):
                 found.problems.append(f"{node_id}: {problem}")
-            found.gaps.extend(f"{node_id}: {gap}" for gap in list_gaps(state, node_id, voters, up, addresses))
+            found.gaps.extend(f"{node_id}: {gap}" for gap in list_downtime(state, node_id, voters, up, addresses))
             await trio.lowlevel.checkpoint()
         return found
 
@@ -85,20 +85,20 @@ class RebootKeeper:
         led_since_s = trio.current_time()
         while True:
             if (run := find_running_reboot(self._fsm.state)) is not None:
-                is_settled = trio.current_time() - led_since_s >= min(_NEW_LEADER_S, run.timeout_s)
+                is_settled = trio.current_time() - led_since_s >= min(_NEW_LEADER_GRACE_S, run.timeout_s)
                 await self._drive(run, may_time_out=is_settled)
             elif self._fsm.state.reboots and (alert_id := _find_obsolete_alert(self._fsm.state)):
                 await self._try(ResolveAlert(alert_id))
             else:
                 await self._fsm.wait_for_change(**self._fsm.state.select("reboots", "alerts", "nodes"))
                 continue
-            await trio.sleep(_LOOK_AGAIN_S)
+            await trio.sleep(_POLL_INTERVAL_S)
 
     async def _drive(self, run: RebootRun, *, may_time_out: bool) -> None:
         step, voters = run.step, self._raft.voters
         asked = {step.node_id, *voters}
-        machines = await ask_nodes(self._nodes, asked, MACHINE_STATUS)
-        addresses = {} if step.stage == "rebooting" else await survey_addresses(self._nodes, self._fsm.state)
+        machines = await query_nodes(self._nodes, asked, MACHINE_STATUS)
+        addresses = {} if step.stage == "rebooting" else await fetch_address_holders(self._nodes, self._fsm.state)
         state, leader_id = self._fsm.state, self._nodes.node_id
         if find_running_reboot(state) != run or self._raft.voters != voters:
             return
@@ -113,7 +113,7 @@ class RebootKeeper:
             is_overdue=may_time_out and self._wall_s() - step.since_s > run.timeout_s,
         )
         decision = decide(state, run, seen)
-        if isinstance(decision, SendOrder):
+        if isinstance(decision, SendRebootRequest):
             try:
                 await self._nodes.call(step.node_id, REBOOT, run.id)
             except GatewayError as error:

@@ -21,7 +21,7 @@ from runtime.peers.nodes import NOTHING, Nodes, Service
 
 log = structlog.get_logger()
 
-_LONGEST_OUTPUT = 300
+_MAX_OUTPUT_CHARS = 300
 
 
 class MachineStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -50,7 +50,7 @@ It takes the rolling reboot's ID, and returns before the machine goes down.
 """
 
 
-def read_boot() -> str:
+def read_boot_id() -> str:
     """Return an ID for the current boot. Raises OSError.
 
     It includes the start time of process 1, because a system container may keep the kernel's boot ID across its own
@@ -73,11 +73,11 @@ async def run_command(command: Sequence[str]) -> str:
     # Treat death by a signal as success, because the shutdown may kill the command that started it.
     if done.returncode <= 0:
         return ""
-    output = " ".join(done.stdout.decode(errors="replace").split())[-_LONGEST_OUTPUT:]
+    output = " ".join(done.stdout.decode(errors="replace").split())[-_MAX_OUTPUT_CHARS:]
     return f"`{shlex.join(command)}` exited with code {done.returncode}{output and ': '}{output}"
 
 
-class Machine:
+class MachineRebooter:
     """Handles the `MACHINE_STATUS` and `REBOOT` peer services on this node.
 
     Args:
@@ -116,7 +116,7 @@ class Machine:
 
     async def _describe(self, _: None) -> MachineStatus:
         try:
-            boot, problem = read_boot(), await self._explain_unable()
+            boot, problem = read_boot_id(), await self._explain_unable()
         except OSError as error:
             boot, problem = "", f"it could not distinguish a reboot from a daemon restart ({error})"
         return MachineStatus(

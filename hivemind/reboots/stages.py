@@ -18,10 +18,10 @@ from consensus.queries.reboots import count_complete_copies
 from consensus.queries.volume_groups import find_group, merge_policies
 from consensus.store.state import State
 from hivemind.orchestrator import global_apps
-from hivemind.reboots.gaps import AddressHolders, can_pass_vote, explain_quorum_loss, list_gaps
+from hivemind.reboots.gaps import AddressHolders, can_transfer_vote, explain_quorum_loss, list_downtime
 from hivemind.reboots.machine import MachineStatus
 
-_MOST_REASONS = 3
+_MAX_REASONS = 3
 
 
 class Observation(Struct, frozen=True, kw_only=True):
@@ -41,11 +41,11 @@ class Observation(Struct, frozen=True, kw_only=True):
     is_overdue: bool = False
 
 
-class SendOrder(Struct, frozen=True):
+class SendRebootRequest(Struct, frozen=True):
     """The decision to send the reboot request to the machine."""
 
 
-Decision = AdvanceReboot | DelayReboot | EndReboot | SendOrder
+Decision = AdvanceReboot | DelayReboot | EndReboot | SendRebootRequest
 
 
 def decide(state: State, run: RebootRun, seen: Observation) -> Decision:
@@ -67,11 +67,11 @@ def decide(state: State, run: RebootRun, seen: Observation) -> Decision:
     elif problem := explain_unable(node, machine):
         reasons = [problem]
     elif step.stage == "checking":
-        reasons = [] if run.accept_gap else list_gaps(state, node.id, seen.voters, seen.up, seen.addresses)
+        reasons = [] if run.accept_gap else list_downtime(state, node.id, seen.voters, seen.up, seen.addresses)
         # A drain would keep a restore from starting its services on the node.
         reasons = [*map(describe_wait, list_node_conflicts(state, Step.DRAIN, node.id)), *reasons]
     else:
-        reasons = [*_list_remaining(state, run, node, seen), *_list_duties(state, run, node, seen)]
+        reasons = [*_list_remaining(state, run, node, seen), *_list_pending_handovers(state, run, node, seen)]
     if reasons:
         return _wait(run, position, seen, _join(reasons))
     if step.stage == "checking":
@@ -97,8 +97,8 @@ def _wait(run: RebootRun, position: RebootPosition, seen: Observation, reason: s
 
 def _join(reasons: list[str]) -> str:
     reasons = list(dict.fromkeys(reasons))
-    more = len(reasons) - _MOST_REASONS
-    return "; ".join(reasons[:_MOST_REASONS]) + (f"; and {more} more" if more > 0 else "")
+    more = len(reasons) - _MAX_REASONS
+    return "; ".join(reasons[:_MAX_REASONS]) + (f"; and {more} more" if more > 0 else "")
 
 
 def _decide_reboot(run: RebootRun, position: RebootPosition, node: Node, seen: Observation) -> Decision:
@@ -120,7 +120,7 @@ def _decide_reboot(run: RebootRun, position: RebootPosition, node: Node, seen: O
         loss = "" if run.accept_gap else explain_quorum_loss(node.id, seen.voters, seen.up)
         reason = explain_unable(node, machine) or loss
         if not reason and not seen.is_overdue:
-            return SendOrder()
+            return SendRebootRequest()
         return _wait(run, position, seen, reason or "the node has not accepted the reboot request")
     if not seen.is_overdue:
         return DelayReboot(position, reason)
@@ -166,13 +166,13 @@ def _list_remaining(state: State, run: RebootRun, node: Node, seen: Observation)
         yield each.message if each.volume or task is None else f"container {task.name}: {each.message}"
 
 
-def _list_duties(state: State, run: RebootRun, node: Node, seen: Observation) -> Iterator[str]:
+def _list_pending_handovers(state: State, run: RebootRun, node: Node, seen: Observation) -> Iterator[str]:
     """Yield a message for each role the node must still hand over: floating addresses, vote and leadership."""
     for address, holders in seen.addresses.items():
         if node.id in holders.held and (holders.fit or not run.accept_gap):
             yield f"the node still holds the floating address {address}"
     heirs = (state.nodes[voter] for voter in seen.voters if voter != node.id and voter in seen.up)
-    if can_pass_vote(state, node.id, seen.voters, seen.up):
+    if can_transfer_vote(state, node.id, seen.voters, seen.up):
         yield "the node is still a voter"
     elif seen.leader_id == node.id and any(heir.schedulable for heir in heirs):
         yield "the node is still the leader"
@@ -203,7 +203,7 @@ def _list_missing(state: State, step: RebootStep, node: Node) -> Iterator[str]:
     for name, before in step.replicas.items():
         app = state.apps.get(name)
         # A node that was already in maintenance stays there, so tasks that only it can run will not restart.
-        if app is None or (node.maintenance and any(task.lacks_place for task in state.list_app_tasks(name))):
+        if app is None or (node.maintenance and any(task.is_unschedulable for task in state.list_app_tasks(name))):
             continue
         wanted = before if global_apps.plan(state, [name]) else min(before, app.spec.replicas)
         serving = count_available(state, app) - sum(task.app == name for task in stale)

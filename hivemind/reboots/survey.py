@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from consensus.model.node import NodeStatus
-from consensus.queries.addresses import is_willing, list_candidates
+from consensus.queries.addresses import is_preferred_holder, list_candidates
 from consensus.store.state import State
 from hivemind.reboots.gaps import AddressHolders
 from runtime.addresses.services import ADDRESS_STATUS
@@ -21,7 +21,7 @@ log = structlog.get_logger()
 R = TypeVar("R")
 
 
-async def ask_nodes(nodes: Nodes, node_ids: Iterable[str], service: Service[None, R]) -> dict[str, R]:
+async def query_nodes(nodes: Nodes, node_ids: Iterable[str], service: Service[None, R]) -> dict[str, R]:
     """Call `service` on the nodes concurrently. Return the responses by node ID, omitting nodes that failed."""
     answers: dict[str, R] = {}
 
@@ -37,15 +37,15 @@ async def ask_nodes(nodes: Nodes, node_ids: Iterable[str], service: Service[None
     return answers
 
 
-async def survey_addresses(nodes: Nodes, state: State) -> dict[str, AddressHolders]:
+async def fetch_address_holders(nodes: Nodes, state: State) -> dict[str, AddressHolders]:
     """Return, for each floating address, the nodes that hold it and the nodes that could take it."""
     candidates = {address: list_candidates(state, row) for address, row in sorted(state.addresses.items())}
     on_lan = (node for address, each in candidates.items() if not state.addresses[address].provider for node in each)
-    answers = await ask_nodes(nodes, {node.id for node in on_lan if node.holds_tasks}, ADDRESS_STATUS)
+    answers = await query_nodes(nodes, {node.id for node in on_lan if node.holds_tasks}, ADDRESS_STATUS)
     found = {}
     for address, members in candidates.items():
         row = state.addresses[address]
-        willing = {node.id for node in members if node.status is NodeStatus.READY and is_willing(node)}
+        willing = {node.id for node in members if node.status is NodeStatus.READY and is_preferred_holder(node)}
         if row.provider:
             found[address] = AddressHolders(set(filter(None, (row.assigned_to, row.wanted_at))), willing)
             continue

@@ -10,7 +10,7 @@ from consensus.raft import StorageDamaged, StorageError
 from consensus.raft.snapshot import Snapshot, read_snapshot
 from consensus.replica import snapshot
 
-PROBLEMS = (StorageError, OSError, ValueError)
+BACKUP_ERRORS = (StorageError, OSError, ValueError)
 """The exception types that indicate a problem with a backup, or with a stopped node's files."""
 
 
@@ -33,7 +33,7 @@ def describe(file: Path) -> dict[str, Any]:
     }
 
 
-def find_date_s(image: snapshot.Image) -> float:
+def find_date_s(image: snapshot.StateSnapshot) -> float:
     """Return the Unix time of the last change in a backup.
 
     This serves as the backup's date, because the file stores no other time and copying it may change its mtime.
@@ -43,7 +43,7 @@ def find_date_s(image: snapshot.Image) -> float:
     return max((session.last_used_s for session in image.sessions), default=founded_s)
 
 
-def read(file: Path) -> tuple[Snapshot, snapshot.Image]:
+def read(file: Path) -> tuple[Snapshot, snapshot.StateSnapshot]:
     """Read and verify a whole backup file. Raises ValueError or OSError."""
     try:
         backup = read_snapshot(file)

@@ -12,17 +12,17 @@ from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.architecture import architecture
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, VolumeEntry, find_time_limit, select_point
 from consensus.model.restore import VolumeRestore
 from consensus.model.stack_contents import StackContents, decode_contents
 from consensus.queries.architectures import warn_of_restore
-from consensus.queries.backup_images import describe_gaps, list_images, list_outside_images
+from consensus.queries.backup_images import describe_gaps, list_external_images, list_images
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.recovery import find_archived_until_s
 from consensus.queries.restores import find_volume, list_point_volumes
 from consensus.queries.stack_backups import list_captured_volumes, list_stacks, list_workloads
-from consensus.replica.snapshot import Image
+from consensus.replica.snapshot import StateSnapshot
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from runtime.backups.clusters import saved_states
@@ -58,7 +58,7 @@ class ClusterPlan(Struct, frozen=True, kw_only=True):
     """
 
     saved: SavedState
-    image: Image
+    image: StateSnapshot
     saved_at_s: float
     stacks: list[StackPlan]
     blobs: frozenset[str]
@@ -98,7 +98,7 @@ async def read_plan(
     saved_at_s, saved, image = await _read_newest_state(repository, *history[0], warnings)
     state, blobs, stacks = image.state, frozenset(await ImageBlobs(repository).list_digests()), []
 
-    wanted = set(map(normal, host_paths))
+    wanted = set(map(normalize_path, host_paths))
 
     def is_later(made: RecoveryPoint) -> bool:
         own = history[0][0]
@@ -117,10 +117,10 @@ async def read_plan(
             warnings += (f"stack {name}: {each}" for each in changes)
             volumes = list_point_volumes(chosen, replays_wal=point is None)
             paths = tuple(each for each in chosen.volumes if each.host_path in wanted)
-            if is_later(chosen) or _needs_code_of_point(state, chosen, volumes, blobs):
+            if is_later(chosen) or _needs_specs_from_point(state, chosen, volumes, blobs):
                 contents = decode_contents(await repository.read_contents(chosen))
                 stacks.append(StackPlan(chosen, volumes, contents, paths))
-                images = list_outside_images(contents)
+                images = list_external_images(contents)
             else:
                 if (volumes := tuple(each for each in volumes if find_volume(state, name, each.name))) or paths:
                     stacks.append(StackPlan(chosen, volumes, None, paths))
@@ -153,7 +153,7 @@ def _resolve_point(wanted: str | None, points: Sequence[RecoveryPoint]) -> tuple
 
 async def _read_newest_state(
     repository: Repository, cluster: Incarnation, until_s: float, warnings: list[str]
-) -> tuple[float, SavedState, Image]:
+) -> tuple[float, SavedState, StateSnapshot]:
     newest_s = saved_states.select_time_s(cluster.times_s, until_s)
     for at_s in cluster.times_s[cluster.times_s.index(newest_s) :]:
         try:
@@ -183,7 +183,7 @@ async def _predates_stack(repository: Repository, state: State, point: RecoveryP
     return {each.created_at_s for each in volumes}.isdisjoint(each.created_at_s for each in saved)
 
 
-def _needs_code_of_point(
+def _needs_specs_from_point(
     state: State, point: RecoveryPoint, volumes: Sequence[VolumeRestore], blobs: Collection[str]
 ) -> bool:
     """Return whether to use the recovery point's specs and secrets, because the state's newer ones may not fit.
@@ -196,10 +196,12 @@ def _needs_code_of_point(
     images = (state.cluster_images[key].current for key in list_keys(state, "cluster_images", point.name))
     if any(digest not in blobs for image in images if image is not None for digest in image.blobs):
         return True
-    return bool(volumes) and not any(_reaches_state(state, point, each.name) for each in volumes if each.replays_wal)
+    return bool(volumes) and not any(
+        _has_continuous_wal(state, point, each.name) for each in volumes if each.replays_wal
+    )
 
 
-def _reaches_state(state: State, point: RecoveryPoint, name: str) -> bool:
+def _has_continuous_wal(state: State, point: RecoveryPoint, name: str) -> bool:
     """Return whether a volume's WAL is continuous from the recovery point to the saved state.
 
     A restore or a major upgrade breaks the continuity.

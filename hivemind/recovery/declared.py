@@ -12,7 +12,7 @@ from typing import Any
 from consensus.store.state import State
 from consensus.store.tables import TABLES
 
-OBSERVED = frozenset((
+OBSERVED_TABLES = frozenset((
     "tasks", "runs", "moves", "removed_nodes", "alerts", "sent_alerts", "audit", "once", "responses", "export_marks",
     "secret_accesses", "image_scans", "image_checks", "pipeline_runs", "pipeline_notices", "pool_reports",
     "task_volumes", "volume_groups", "storage_pools", "domain_health", "kept_copies", "discarded_copies",
@@ -34,14 +34,14 @@ def _select_all(row: object) -> object:
 
 def select_declared(state: State) -> dict[str, Any]:
     """Return the fields of the state that can hold user-declared data, by name."""
-    return {name: getattr(state, name) for name in ("cluster", *TABLES) if name not in OBSERVED}
+    return {name: getattr(state, name) for name in ("cluster", *TABLES) if name not in OBSERVED_TABLES}
 
 
 def has_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
     """Return whether two results of `select_declared` differ. Only rows written between the two are compared."""
     if before["cluster"] != after["cluster"]:
         return True
-    for name in TABLES.keys() - OBSERVED:
+    for name in TABLES.keys() - OBSERVED_TABLES:
         old, new, select = before[name], after[name], DECLARED_FIELDS.get(name, _select_all)
         if any(key not in old or key not in new or select(old[key]) != select(new[key]) for key in new.diff(old)):
             return True

@@ -63,10 +63,10 @@ def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], n
         if isinstance(outcome := restore.begin(draft, BeginRestore(row)), Refusal):
             raise ValueError(f"stack {point.name} cannot be restored: {outcome.message}")
     for name in sorted(set(list_stacks(draft.state)) - {stack.point.name for stack in plan.stacks}):
-        _hold_anonymous_users(draft, name)
+        _block_apps_with_anonymous_volumes(draft, name)
 
 
-def _hold_anonymous_users(draft: Draft, stack: str) -> None:
+def _block_apps_with_anonymous_volumes(draft: Draft, stack: str) -> None:
     """Record a failed restore, to block apps whose anonymous volumes are lost.
 
     Unlike apps with named volumes, they would otherwise start with empty data.

@@ -15,10 +15,10 @@ from runtime.backups.repository.repository import Repository
 from runtime.registry.collection import is_ready
 from runtime.registry.content import Content
 
-_CHECK_S = 60.0
+_POLL_INTERVAL_S = 60.0
 
 
-class LostImages:
+class LostImageReloader:
     def __init__(
         self,
         node_id: str,
@@ -47,7 +47,7 @@ class LostImages:
                 self.is_loading = False
             if is_complete:
                 pauses.reset()
-            await trio.sleep(_CHECK_S if is_complete else pauses.next_s())
+            await trio.sleep(_POLL_INTERVAL_S if is_complete else pauses.next_s())
 
     async def _load(self, versions: Sequence[ImageVersion]) -> None:
         await load_images(self._open(), self._content, versions)

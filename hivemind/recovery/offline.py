@@ -18,9 +18,9 @@ from consensus.raft.record import REGULAR, Entry
 from consensus.raft.snapshot import Snapshot, SnapshotHeader, write_snapshot
 from consensus.replica.failed_entry import FailedEntry
 from consensus.replica.state_machine import StateMachine
-from hivemind.credentials.renewal import sign_again
+from hivemind.credentials.renewal import reissue_certificate
 from hivemind.peer.identity import Identity
-from hivemind.recovery.lacks import Lack, list_lost_with_nodes
+from hivemind.recovery.lacks import MissingResource, list_lost_with_nodes
 from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMissing
 
 
@@ -31,7 +31,7 @@ class Replay(Struct, frozen=True):
     failed: list[FailedEntry]
 
 
-class Description(Struct, frozen=True):
+class NodeDescription(Struct, frozen=True):
     """A report on a stopped node.
 
     Attributes:
@@ -42,11 +42,11 @@ class Description(Struct, frozen=True):
 
     summary: dict[str, Any]
     failed: list[FailedEntry]
-    elsewhere: list[Lack]
+    elsewhere: list[MissingResource]
 
 
-def describe(data_dir: Path) -> Description:
-    """Inspect a stopped node's data directory. Raises `backup_file.PROBLEMS`."""
+def describe(data_dir: Path) -> NodeDescription:
+    """Inspect a stopped node's data directory. Raises `backup_file.BACKUP_ERRORS`."""
     raft_dir = find_raft_dir(data_dir)
     about: dict[str, Any] = msgspec.to_builtins(offline.inspect(raft_dir))
     replayed = replay_entries(*offline.read(raft_dir))
@@ -60,13 +60,13 @@ def describe(data_dir: Path) -> Description:
         "volumes": len(state.volumes),
         "failed_entries": [entry.index for entry in replayed.failed],
     }
-    return Description(summary, replayed.failed, list(list_lost_with_nodes(state, [about["node_id"]])))
+    return NodeDescription(summary, replayed.failed, list(list_lost_with_nodes(state, [about["node_id"]])))
 
 
 def back_up(data_dir: Path, file: Path) -> list[FailedEntry]:
     """Write the state at the end of the log to `file`, and return the entries that could not be applied.
 
-    Raises `backup_file.PROBLEMS`.
+    Raises `backup_file.BACKUP_ERRORS`.
     """
     raft_dir = find_raft_dir(data_dir)
     about, replayed = offline.inspect(raft_dir), replay_entries(*offline.read(raft_dir))
@@ -75,10 +75,10 @@ def back_up(data_dir: Path, file: Path) -> list[FailedEntry]:
     return replayed.failed
 
 
-def recover(data_dir: Path) -> Description:
+def recover(data_dir: Path) -> NodeDescription:
     """Make the stopped node the cluster's only voter, and return a report on it.
 
-    See `consensus.raft.offline.make_sole_voter`. Raises `backup_file.PROBLEMS`.
+    See `consensus.raft.offline.make_sole_voter`. Raises `backup_file.BACKUP_ERRORS`.
     """
     # Replay first, so that nothing is changed if this version cannot read the state.
     replay(find_raft_dir(data_dir))
@@ -87,7 +87,7 @@ def recover(data_dir: Path) -> Description:
 
 
 def renew_certificate(data_dir: Path, now_s: float) -> Identity:
-    """Issue a new certificate for the node, and return its identity. Raises `backup_file.PROBLEMS`.
+    """Issue a new certificate for the node, and return its identity. Raises `backup_file.BACKUP_ERRORS`.
 
     `now_s` is the Unix time.
     """
@@ -96,7 +96,7 @@ def renew_certificate(data_dir: Path, now_s: float) -> Identity:
         raise ValueError(f"the log in {data_dir} has no cluster yet: start the daemon with --join and --token")
     try:
         identity = Identity.load(data_dir)
-        identity = replace(identity, certificate_pem=sign_again(identity, cluster, now_s))
+        identity = replace(identity, certificate_pem=reissue_certificate(identity, cluster, now_s))
     except (IdentityBroken, IdentityMissing, CertificateInvalid) as error:
         raise ValueError(str(error)) from error
     identity.save(data_dir)
@@ -109,7 +109,7 @@ def find_raft_dir(data_dir: Path) -> Path:
 
 
 def replay(raft_dir: Path) -> StateMachine:
-    """Return the replicated state at the end of the log. Raises `backup_file.PROBLEMS`."""
+    """Return the replicated state at the end of the log. Raises `backup_file.BACKUP_ERRORS`."""
     return replay_entries(*offline.read(raft_dir)).fsm
 
 
@@ -129,5 +129,5 @@ def replay_entries(snapshot: Snapshot | None, entries: Iterable[Entry]) -> Repla
             if fsm.failed_entry.is_newer:
                 raise ValueError(fsm.fault)
             failed.append(fsm.failed_entry)
-            fsm.pass_over_failed_entry()
+            fsm.skip_failed_entry()
     return Replay(fsm, failed)

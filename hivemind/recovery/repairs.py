@@ -19,11 +19,11 @@ from msgspec import Struct
 from consensus.raft.offline import StoppedLog, open_stopped
 from consensus.raft.record import REGULAR
 from consensus.replica import snapshot
-from consensus.replica.dropping import DROPPABLE, find_key, remove_row
+from consensus.replica.dropping import DROPPABLE_TABLES, find_key, remove_row
 from consensus.replica.failed_entry import FailedEntry
 from hivemind.recovery.offline import find_raft_dir, replay_entries
 
-_FROM_THE_OTHERS = "the node gets the rest from the others"
+_CATCH_UP_NOTE = "the node gets the rest from the others"
 
 
 class Position(Struct, frozen=True):
@@ -52,7 +52,7 @@ class Repair(Struct, frozen=True, kw_only=True):
     position: Position | None = None
 
 
-def explain_way_out(entry: FailedEntry, data_dir: Path) -> str:
+def explain_failed_entry(entry: FailedEntry, data_dir: Path) -> str:
     """Explain why the daemon cannot continue past a failed log entry, and what the operator can do about it."""
     if entry.is_newer:
         return str(entry)
@@ -86,15 +86,15 @@ def skip_entries(data_dir: Path, indexes: Sequence[int]) -> Repair:
         left = [entry for entry in failed if entry not in skipped]
         if not skipped:
             return Repair(message="\n".join(notes), failed=left)
-        copy = _keep_copy(log, raft_dir, f"skip-{skipped[0].index}")
-        log.blank({entry.index for entry in skipped})
+        copy = _back_up_raft_dir(log, raft_dir, f"skip-{skipped[0].index}")
+        log.replace_with_no_ops({entry.index for entry in skipped})
     lines = [f"Skipped entry {entry.index} ({entry.command})." for entry in skipped]
     return Repair(message="\n".join((*lines, *notes)), copy=copy, failed=left)
 
 
 def _explain_absence(log: StoppedLog, index: int) -> str:
     if index > log.last_index:
-        return f"Nothing to do for entry {index}: the log ends at {log.last_index}, and {_FROM_THE_OTHERS}."
+        return f"Nothing to do for entry {index}: the log ends at {log.last_index}, and {_CATCH_UP_NOTE}."
     if log.snapshot is not None and index <= log.snapshot.header.index:
         return f"Nothing to do for entry {index}: the snapshot of this node is newer."
     return f"Nothing to do for entry {index}: it has no command, or was skipped before."
@@ -122,24 +122,24 @@ def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repai
                 raise ValueError(
                     f"--at: entry {index} is of term {term} here: expected the value that the first node printed"
                 )
-            return Repair(message=f"Nothing to do: the log does not have entry {at}, and {_FROM_THE_OTHERS}.")
+            return Repair(message=f"Nothing to do: the log does not have entry {at}, and {_CATCH_UP_NOTE}.")
         replayed = replay_entries(log.snapshot, (entry for entry in log.entries if entry.index <= index))
         if replayed.failed:
-            raise ValueError(explain_way_out(replayed.failed[0], data_dir))
+            raise ValueError(explain_failed_entry(replayed.failed[0], data_dir))
         image = snapshot.decode(replayed.fsm.freeze()())
         position = Position(index, term)
         is_repeated = index == snapshot_index and (at is not None or log.first_index < index)
-        if is_repeated and table in DROPPABLE and find_key(image, table, key) is None:
+        if is_repeated and table in DROPPABLE_TABLES and find_key(image, table, key) is None:
             # An earlier run may have been interrupted after writing the snapshot but before updating the log.
             log.replace_state(index, snapshot.encode(image))
             return Repair(message=f"Nothing to do: {table} has no row {key!r} any more.", position=position)
         changed = remove_row(image, table, key)
-        copy = _keep_copy(log, raft_dir, f"drop-{index}")
+        copy = _back_up_raft_dir(log, raft_dir, f"drop-{index}")
         log.replace_state(index, snapshot.encode(changed))
     return Repair(message=f"Dropped {key!r} from {table}.", copy=copy, position=position)
 
 
-def _keep_copy(log: StoppedLog, raft_dir: Path, repair: str) -> Path:
+def _back_up_raft_dir(log: StoppedLog, raft_dir: Path, repair: str) -> Path:
     """Back up the Raft directory to a new sibling folder, such as ``raft.before-skip-19``."""
     raft_dir = raft_dir.resolve()
     names = (f"{raft_dir.name}.before-{repair}{f'.{number}' if number else ''}" for number in itertools.count())

@@ -21,13 +21,13 @@ from consensus.store.state import State
 from hivemind.interruptible import run_interruptible
 from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.first_steps import StartFromBackup
-from hivemind.lifecycle.founding import Founding, found_cluster
+from hivemind.lifecycle.founding import Founding, init_cluster
 from hivemind.peer.identity import Identity
 from hivemind.recovery import backup_file
-from hivemind.recovery.lacks import Lack, list_lost_with_identity, list_lost_with_nodes, list_unreadable
+from hivemind.recovery.lacks import MissingResource, list_lost_with_identity, list_lost_with_nodes, list_unreadable
 
 
-class Restoration(Struct, frozen=True, kw_only=True):
+class RestoreSummary(Struct, frozen=True, kw_only=True):
     """A summary of a restored cluster.
 
     Attributes:
@@ -47,8 +47,8 @@ class Restoration(Struct, frozen=True, kw_only=True):
     users: int
     admin_password: str | None
     network: Network
-    unreadable: list[Lack]
-    lacks: list[Lack]
+    unreadable: list[MissingResource]
+    lacks: list[MissingResource]
 
 
 class NewCluster(Struct, frozen=True):
@@ -58,7 +58,7 @@ class NewCluster(Struct, frozen=True):
     """
 
     before: State
-    image: snapshot.Image
+    image: snapshot.StateSnapshot
     identity: Identity
     admin_password: str | None
 
@@ -70,7 +70,7 @@ class NewCluster(Struct, frozen=True):
 
 def restore(
     file: Path, data_dir: Path, *, node_id: str, key_from: Path | None = None, reset_admin: bool = False
-) -> Restoration:
+) -> RestoreSummary:
     """Create the first node of a new cluster in `data_dir`, with the state from the backup `file`.
 
     The new cluster gets its own CA, join token and epoch, and keeps the backup's settings.
@@ -96,7 +96,7 @@ def restore(
 
 
 def make_cluster(
-    image: snapshot.Image,
+    image: snapshot.StateSnapshot,
     node_id: str,
     member_keys: tuple[bytes, ...],
     *,
@@ -105,7 +105,7 @@ def make_cluster(
     prepare: Callable[[Draft], None] | None = None,
 ) -> NewCluster:
     """Bootstrap a new cluster in memory from a backup's state. See `restore_image`. Raises ValueError."""
-    founding = run_interruptible(_found, node_id, member_keys)
+    founding = run_interruptible(_bootstrap, node_id, member_keys)
     cluster = replace(founding.command.cluster, rehearsal=rehearsal)
     admin = founding.command.admin if reset_admin else None
     first = restore_image(image, cluster, admin=admin, time_s=time.time(), prepare=prepare)
@@ -120,12 +120,14 @@ def write_node(new: NewCluster, data_dir: Path, *, term: int, labels: dict[str, 
         # an identity.
         shutil.rmtree(data_dir / "raft", ignore_errors=True)
     first_steps.save(data_dir, StartFromBackup(new.previous.id, labels))
-    offline.begin(data_dir / "raft", new.identity.node_id, snapshot.encode(new.image), index=new.image.index, term=term)
+    offline.create_from_snapshot(
+        data_dir / "raft", new.identity.node_id, snapshot.encode(new.image), index=new.image.index, term=term
+    )
     new.identity.save(data_dir)
 
 
-def summarize(new: NewCluster, date_s: float, lost: Iterable[Lack]) -> Restoration:
-    return Restoration(
+def summarize(new: NewCluster, date_s: float, lost: Iterable[MissingResource]) -> RestoreSummary:
+    return RestoreSummary(
         cluster=new.identity.cluster_id,
         previous_cluster=new.previous.id,
         node_id=new.identity.node_id,
@@ -140,8 +142,8 @@ def summarize(new: NewCluster, date_s: float, lost: Iterable[Lack]) -> Restorati
     )
 
 
-async def _found(node_id: str, member_keys: tuple[bytes, ...]) -> Founding:
+async def _bootstrap(node_id: str, member_keys: tuple[bytes, ...]) -> Founding:
     hasher = Argon2Hasher()
-    return await found_cluster(
+    return await init_cluster(
         node_id, admin_password=None, hash_password=hasher.hash, now_s=time.time(), member_keys=member_keys
     )

@@ -13,13 +13,13 @@ from consensus import clock
 from consensus.commands import RecordStateUpload
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import StackBackup
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.stack_backups import (
     compute_due_s,
     explain_exposure,
     is_covered,
 )
-from consensus.replica.attempts import insist, try_commands
+from consensus.replica.attempts import retry_until_committed, try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -38,9 +38,9 @@ from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()
 
-CHECK_S = 30.0
+BATCH_INTERVAL_S = 30.0
 """How long changes are batched, so that a busy cluster does not upload its state continuously."""
-WATCH_S = 300.0
+REPOSITORY_CHECK_INTERVAL_S = 300.0
 """How often to check the repository for another running copy of this cluster, and for missing saved states."""
 _STATE, _IMAGES = "cluster.state", "cluster.images"
 _PRUNING = "cluster.retention"
@@ -85,10 +85,10 @@ class StateBackups:
                     for subject in (_STATE, _IMAGES, _PRUNING):
                         await self._set_alert(AlertKind.BACKUP_FAILED, subject, None)
                 else:
-                    nursery.start_soon(keep_running, "state", self._keep_state)
-                    nursery.start_soon(keep_running, "images", self._keep_images)
-                    nursery.start_soon(keep_running, "retention", self._keep_pruning)
-                    nursery.start_soon(keep_running, "other clusters", self._watch_others)
+                    nursery.start_soon(keep_running, "state", self._back_up_state_forever)
+                    nursery.start_soon(keep_running, "images", self._back_up_images_forever)
+                    nursery.start_soon(keep_running, "retention", self._prune_forever)
+                    nursery.start_soon(keep_running, "other clusters", self._watch_for_duplicate_clusters)
                     nursery.start_soon(keep_running, "saved states", self._watch_states)
                 await self._fsm.watch.wait_until(partial(self._has_other_access, access))
                 nursery.cancel_scope.cancel()
@@ -109,7 +109,7 @@ class StateBackups:
         assert self._fsm.state.cluster is not None
         return Lineage.of(self._fsm.state.cluster)
 
-    async def _keep_state(self) -> None:
+    async def _back_up_state_forever(self) -> None:
         before, self._due_s = declared.select_declared(self._fsm.state), -math.inf
         while True:
             now, request = declared.select_declared(self._fsm.state), self._find_request()
@@ -119,16 +119,16 @@ class StateBackups:
                 self._due_s = trio.current_time() + SAVE_INTERVAL_S
                 if error := await self._attempt(_STATE, "the cluster state cannot be backed up", self._save_state):
                     self._due_s = -math.inf
-                await insist(self._proposer, RecordStateUpload(request, error))
+                await retry_until_committed(self._proposer, RecordStateUpload(request, error))
             before = now
-            with trio.move_on_after(CHECK_S):
+            with trio.move_on_after(BATCH_INTERVAL_S):
                 await self._fsm.watch.wait_until(self._find_request)
 
     async def _report_pause(self, reason: str, request: int) -> None:
         self._due_s = -math.inf
         await self._set_alert(AlertKind.BACKUP_FAILED, _STATE, Problem(Severity.WARNING, "cluster", reason))
         if (policy := self._fsm.state.backup_policy) is not None and (request or policy.uploads.error != reason):
-            await insist(self._proposer, RecordStateUpload(request, reason))
+            await retry_until_committed(self._proposer, RecordStateUpload(request, reason))
 
     async def _save_state(self) -> None:
         if exposure := explain_exposure(self._fsm.state):
@@ -139,12 +139,12 @@ class StateBackups:
         saved = SavedState(compressed=compressed, member_keys=keys, settings=self._settings)
         await saved_states.write_state(self._open(), self._get_lineage(), saved, at_s)
 
-    async def _keep_images(self) -> None:
+    async def _back_up_images_forever(self) -> None:
         while True:
             images = self._fsm.state.cluster_images
             error = await self._attempt(_IMAGES, "the cluster's images cannot be backed up", self._save_images)
-            await trio.sleep(CHECK_S)
-            with trio.move_on_after(WATCH_S if error else SAVE_INTERVAL_S):
+            await trio.sleep(BATCH_INTERVAL_S)
+            with trio.move_on_after(REPOSITORY_CHECK_INTERVAL_S if error else SAVE_INTERVAL_S):
                 await self._fsm.wait_for_change(cluster_images=images)
 
     async def _save_images(self) -> None:
@@ -152,7 +152,7 @@ class StateBackups:
         versions = (each for row in state.cluster_images.values() for each in row.versions)
         await store_images(self._open(), self._content, [each for each in versions if not is_orphaned(state, each)])
 
-    async def _keep_pruning(self) -> None:
+    async def _prune_forever(self) -> None:
         while True:
             await trio.sleep(SAVE_INTERVAL_S)
             await self._attempt(_PRUNING, "old cluster states and images cannot be deleted", self._prune)
@@ -177,7 +177,7 @@ class StateBackups:
             await ImageBlobs(repository).require_listed(points)
             await prune_images(repository, self._content, is_needed)
 
-    async def _watch_others(self) -> None:
+    async def _watch_for_duplicate_clusters(self) -> None:
         while True:
             try:
                 problem = describe_duplicate(self._get_lineage(), await self._list_others(), clock.now_s())
@@ -189,11 +189,11 @@ class StateBackups:
                     # Upload a new state, so that the other cluster sees that this one is running.
                     self._due_s = -math.inf
                 await self._set_alert(AlertKind.TARGET_SHARED, _STATE, problem)
-            await trio.sleep(WATCH_S)
+            await trio.sleep(REPOSITORY_CHECK_INTERVAL_S)
 
     async def _watch_states(self) -> None:
         while True:
-            await trio.sleep(WATCH_S)
+            await trio.sleep(REPOSITORY_CHECK_INTERVAL_S)
             try:
                 repository = self._open()
                 if not await saved_states.list_times_s(repository, repository.incarnation, exact=False):
@@ -224,7 +224,7 @@ class StateBackups:
         return ""
 
     async def _set_alert(self, kind: AlertKind, subject: str, problem: Problem | None) -> None:
-        await try_commands(self._proposer, match_alert(self._fsm.state, kind, subject, problem, clock.now_s()))
+        await try_commands(self._proposer, reconcile_alert(self._fsm.state, kind, subject, problem, clock.now_s()))
 
 
 def _is_retried(state: State, row: StackBackup) -> bool:

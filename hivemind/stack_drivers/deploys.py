@@ -31,11 +31,11 @@ log = structlog.get_logger()
 
 BATCH_WINDOW_S = 0.05
 RETRY_S = 1.0
-LONGEST_WAIT_S = 30.0
+MAX_WAIT_S = 30.0
 """The maximum sleep between decisions, because the wall clock may be changed during a wait."""
-THREAD_FROM_OBJECTS = 50
+MIN_APPS_FOR_THREAD = 50
 """The number of apps at which decisions move to a thread, to avoid blocking the event loop."""
-_INPUTS = (
+_WATCHED_TABLES = (
     "stack_deploys",
     "last_deploys",
     "apps",
@@ -54,7 +54,7 @@ _STEPS = {
 }
 
 
-async def follow_decisions(deps: Deps, tables: Sequence[str], advance: Callable[[], Awaitable[Wait | None]]) -> None:
+async def run_decision_loop(deps: Deps, tables: Sequence[str], advance: Callable[[], Awaitable[Wait | None]]) -> None:
     """Call `advance` repeatedly until cancelled.
 
     If it returns a Wait, sleep until the Wait's deadline or until one of the state `tables` changes.
@@ -66,7 +66,7 @@ async def follow_decisions(deps: Deps, tables: Sequence[str], advance: Callable[
         pause_s = BATCH_WINDOW_S if wait is None else max(BATCH_WINDOW_S, trio.current_time() - started_s)
         earliest_s = trio.current_time() + min(pause_s, RETRY_S)
         if wait is not None:
-            with trio.move_on_after(min(LONGEST_WAIT_S, max(0.0, wait.until_s - deps.now_s()))):
+            with trio.move_on_after(min(MAX_WAIT_S, max(0.0, wait.until_s - deps.now_s()))):
                 await deps.replica.wait_for_change(**inputs)
         await trio.sleep_until(earliest_s)
 
@@ -99,7 +99,7 @@ class DeployDriver:
                 await self._fsm.wait_for_change(stack_deploys=rows)
 
     async def _drive(self, stack: str) -> None:
-        await follow_decisions(self._deps, _INPUTS, partial(self.advance, stack))
+        await run_decision_loop(self._deps, _WATCHED_TABLES, partial(self.advance, stack))
 
     async def advance(self, stack: str) -> Wait | None:
         """Try the next step of the stack's in-progress deploy. Return a Wait if no step is due."""
@@ -118,7 +118,7 @@ class DeployDriver:
 
     async def _decide(self, state: State, row: StackDeploy) -> Decision:
         make = partial(decide, state, row, self._deps.now_s(), self._deps.deploy_watch_s)
-        return make() if len(row.objects.apps) < THREAD_FROM_OBJECTS else await trio.to_thread.run_sync(make)
+        return make() if len(row.objects.apps) < MIN_APPS_FOR_THREAD else await trio.to_thread.run_sync(make)
 
     async def _execute(self, row: StackDeploy, step: Step) -> None:
         execute, title = _STEPS[step]

@@ -13,14 +13,14 @@ from msgspec.structs import replace
 from api.dispatch.call import Services
 from api.http.errors import Conflict, Timeout, Unavailable, translate, translate_refusal
 from api.restores.calls import make_author_call
-from api.restores.swap import commit_swap, rehearse_swap
+from api.restores.swap import commit_swap, dry_run_swap
 from consensus import clock
 from consensus.commands import AdvanceRestore, AnyCommand, PlaceRestore, PushImage, ReleaseRestore
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.outcomes import Refusal
-from consensus.queries.backup_images import list_outside_images
+from consensus.queries.backup_images import list_external_images
 from consensus.queries.claims import CLAIM_TABLES
 from consensus.queries.restores import map_missing_images
 from consensus.replica.attempts import try_command
@@ -33,7 +33,7 @@ from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.restore_forecast import forecast
 from hivemind.orchestrator.restores import STOP_LIMIT_S, Decision, Step, decide, fail, postpone
 from hivemind.orchestrator.stack_deploys import Wait
-from hivemind.stack_drivers.deploys import RETRY_S, follow_decisions
+from hivemind.stack_drivers.deploys import RETRY_S, run_decision_loop
 from runtime.backups.images import reload_images
 from runtime.container_access import GatewayError
 from runtime.images.node import ENSURE
@@ -46,9 +46,9 @@ log = structlog.get_logger()
 
 LoadImages = Callable[[RepositoryAccess | None, Sequence[ImageVersion]], Awaitable[None]]
 """A function that copies images from a backup repository to this node. Raises StoreError."""
-_INPUTS = ("restores", "apps", "tasks", "deployments", "nodes", "tenants", "storage_pools", *CLAIM_TABLES)
-_THREAD_FROM_APPS = 20
-_PULL_AGAIN_S = 10.0
+_WATCHED_TABLES = ("restores", "apps", "tasks", "deployments", "nodes", "tenants", "storage_pools", *CLAIM_TABLES)
+_MIN_APPS_FOR_THREAD = 20
+_PULL_RETRY_S = 10.0
 T = TypeVar("T")
 
 
@@ -90,9 +90,9 @@ class RestoreDriver:
                     {
                         (key, trait): (
                             f"restore {key}",
-                            partial(follow_decisions, self._deps, inputs, partial(self._advance, key)),
+                            partial(run_decision_loop, self._deps, inputs, partial(self._advance, key)),
                         )
-                        for trait, inputs in (("open", _INPUTS), ("undoable", ("restores", "settings")))
+                        for trait, inputs in (("open", _WATCHED_TABLES), ("undoable", ("restores", "settings")))
                         for key in self._fsm.state.get_members(lookups.RESTORES_BY_TRAIT, trait)
                     }
                 )
@@ -106,7 +106,7 @@ class RestoreDriver:
         if isinstance(decision, Wait):
             return decision
         if isinstance(decision, ReleaseRestore) and clock.CLOCK.is_doubted:
-            return Wait(self._deps.now_s() + clock.DOUBTED_PAUSE_S)
+            return Wait(self._deps.now_s() + clock.UNTRUSTED_CLOCK_POLL_S)
         if isinstance(decision, PlaceRestore) or decision is Step.STOP:
             # After a cluster restore, no node has the stack's images, so reload them. An image that stays lost must not
             # block the data restore.
@@ -129,7 +129,7 @@ class RestoreDriver:
     async def _compute(self, row: Restore, make: Callable[[], T]) -> T:
         state = self._fsm.state
         apps = row.contents.objects.apps if row.contents else state.get_members(lookups.IN_NAMESPACE["apps"], row.stack)
-        return make() if len(apps) < _THREAD_FROM_APPS else await trio.to_thread.run_sync(make)
+        return make() if len(apps) < _MIN_APPS_FOR_THREAD else await trio.to_thread.run_sync(make)
 
     async def _try_step(self, row: Restore, step: Step) -> None:
         seen = _list_objects(self._fsm.state, row.stack)
@@ -155,12 +155,12 @@ class RestoreDriver:
         elif step is Step.STOP:
             # Fetching may have taken hours, so dry-run the swap again. The stack must not be stopped for a swap that
             # would now be rejected.
-            await rehearse_swap(make_author_call(self._services, row), row)
+            await dry_run_swap(make_author_call(self._services, row), row)
             await self._spread_images(row)
             if obstacle := await self._pull_images(row):
                 waiting = postpone(row, obstacle, self._deps.now_s())
                 if isinstance(waiting, Wait):
-                    await trio.sleep(_PULL_AGAIN_S)
+                    await trio.sleep(_PULL_RETRY_S)
                 else:
                     await self._propose(waiting)
             elif await self._decide(self._fsm.state, row) is step:
@@ -196,7 +196,7 @@ class RestoreDriver:
         usable = (key for key, node in state.nodes.items() if node.schedulable and node.tenant in tenants)
         specs = row.contents.objects.workloads
         local = {spec.pinned_image for spec in specs if spec.pull_policy == "never"}
-        images = list_outside_images(row.contents.objects)
+        images = list_external_images(row.contents.objects)
 
         async def pull(node_id: str) -> None:
             for image in images:

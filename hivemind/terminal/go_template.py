@@ -16,10 +16,10 @@ from gotpl.errors import SandboxViolationError, TemplateExecutionError, Template
 from gotpl.runtime.gofmt import sprintf
 from gotpl.runtime.values import UNTYPED_NIL
 
-from hivemind.terminal.json_path import ADVICE, add_kubernetes_fields
+from hivemind.terminal.json_path import MISSING_FIELD_HINTS, add_kubernetes_fields
 
 
-class _Nothing(frozenset[Any]):
+class _MissingValue(frozenset[Any]):
     """The value of a missing field, whose own fields are missing too.
 
     The engine's own marker gets lost in pipelines.
@@ -32,7 +32,7 @@ class _Nothing(frozenset[Any]):
         return "<no value>"
 
 
-class _Object(dict[str, Any]):
+class _TemplateObject(dict[str, Any]):
     """An object in the rendered data.
 
     Field lookups fall back to `others`, which has Kubernetes-style field names.
@@ -43,13 +43,13 @@ class _Object(dict[str, Any]):
         self.others = others
 
     def __gotemplate_lookup__(self, name: str) -> Any:
-        if name not in self and name not in self.others and f".{name}" in ADVICE:
-            raise TemplateExecutionError(f"there is no .{name}; {ADVICE[f'.{name}']}")
+        if name not in self and name not in self.others and f".{name}" in MISSING_FIELD_HINTS:
+            raise TemplateExecutionError(f"there is no .{name}; {MISSING_FIELD_HINTS[f'.{name}']}")
         value = self[name] if name in self else self.others.get(name)
-        return _Nothing() if value is None else value
+        return _MissingValue() if value is None else value
 
 
-class _Text(str):
+class _StringWithFields(str):
     """A string, such as a status, that also has the fields `others`, because Kubernetes has an object there."""
 
     others: Mapping[str, Any]
@@ -89,24 +89,24 @@ def _make_view(own: Any, other: Any) -> Any:
     if isinstance(own, dict):
         others = other if isinstance(other, dict) else {}
         rest = {name: _make_view(value, None) for name, value in others.items() if name not in own}
-        return _Object({name: _make_view(value, others.get(name)) for name, value in own.items()}, rest)
+        return _TemplateObject({name: _make_view(value, others.get(name)) for name, value in own.items()}, rest)
     if isinstance(own, list):
         pairs = zip(own, other, strict=True) if isinstance(other, list) else ((each, None) for each in own)
         return [_make_view(*pair) for pair in pairs]
     if isinstance(own, str) and isinstance(other, dict):
-        text = _Text(own)
+        text = _StringWithFields(own)
         text.others = _make_view(other, None)
         return text
     return own
 
 
-def _is_nothing(value: Any) -> bool:
-    return value is None or value is UNTYPED_NIL or isinstance(value, _Nothing)
+def _is_missing(value: Any) -> bool:
+    return value is None or value is UNTYPED_NIL or isinstance(value, _MissingValue)
 
 
 def _describe_kind(value: Any) -> str:
     kinds = {bool: "true or false", int: "a whole number", float: "a decimal number", dict: "an object", list: "a list"}
-    return "nothing" if _is_nothing(value) else next((kinds[each] for each in kinds if isinstance(value, each)), "text")
+    return "nothing" if _is_missing(value) else next((kinds[each] for each in kinds if isinstance(value, each)), "text")
 
 
 def _is_equal(first: Any, second: Any, *others: Any) -> bool:
@@ -115,8 +115,8 @@ def _is_equal(first: Any, second: Any, *others: Any) -> bool:
 
 
 def _is_same(left: Any, right: Any) -> bool:
-    if _is_nothing(left) or _is_nothing(right):
-        return _is_nothing(left) and _is_nothing(right)
+    if _is_missing(left) or _is_missing(right):
+        return _is_missing(left) and _is_missing(right)
     if _describe_kind(left) != _describe_kind(right) or isinstance(left, dict | list):
         raise ValueError(f"{_describe_kind(left)} cannot be compared with {_describe_kind(right)}")
     return bool(left == right)
@@ -125,7 +125,7 @@ def _is_same(left: Any, right: Any) -> bool:
 def _index(value: Any, *keys: Any) -> Any:
     """Look up a value as Go's ``index`` does, as in ``index .labels "tier"``."""
     for key in keys:
-        if isinstance(value, _Object) and isinstance(key, str):
+        if isinstance(value, _TemplateObject) and isinstance(key, str):
             value = value.__gotemplate_lookup__(key)
         elif isinstance(value, list) and type(key) is int:
             if not 0 <= key < len(value):
@@ -139,7 +139,7 @@ def _index(value: Any, *keys: Any) -> Any:
 def _exists(value: Any, *keys: Any) -> bool:
     """Return whether ``index`` would find a value for these keys."""
     try:
-        return not _is_nothing(_index(value, *keys))
+        return not _is_missing(_index(value, *keys))
     except (ValueError, TemplateExecutionError):
         return False
 
@@ -151,7 +151,7 @@ def _measure_length(value: Any) -> int:
 
 
 def _printf(text: str, *values: Any) -> str:
-    return sprintf(text, *(UNTYPED_NIL if _is_nothing(value) else value for value in values))
+    return sprintf(text, *(UNTYPED_NIL if _is_missing(value) else value for value in values))
 
 
 def _println(*values: Any) -> str:

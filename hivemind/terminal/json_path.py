@@ -19,7 +19,7 @@ _STEP = re.compile(
     re.VERBOSE,
 )
 _ESCAPES = {r"\n": "\n", r"\t": "\t"}
-ADVICE = {
+MISSING_FIELD_HINTS = {
     ".data": "`hivemind help secrets` says who can read values",
     ".loadBalancer": "every node listens on the ports of `hivemind port APP`",
     ".nodePort": "`hivemind port APP` lists the ports of the nodes",
@@ -28,11 +28,11 @@ ADVICE = {
 _PHASES = {"running": "Running", "completed": "Succeeded", "failed": "Failed"}
 
 
-class _Part(NamedTuple):
+class _PathExpression(NamedTuple):
     """A path expression in a template. It prints the values at `path`, or renders `body` for each of them."""
 
     path: str
-    body: Sequence[_Part | str] | None = None
+    body: Sequence[_PathExpression | str] | None = None
 
 
 def fill_template(template: str, data: Any) -> str:
@@ -60,12 +60,12 @@ def make_cells(columns: str, rows: Sequence[Any]) -> list[dict[str, str]]:
     return [{header: _format_text(_find(row, path), ",") for header, path in paths.items()} for row in rows]
 
 
-def _parse(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list[_Part | str]:
+def _parse(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list[_PathExpression | str]:
     """Parse a template from its numbered fragments.
 
     Even numbers are literal text, and odd numbers were in braces.
     """
-    parts: list[_Part | str] = []
+    parts: list[_PathExpression | str] = []
     for number, text in texts:
         block = text.strip()
         if number % 2 == 0:
@@ -73,17 +73,17 @@ def _parse(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list[
         elif block == "end" and in_range:
             return parts
         elif block.startswith("range "):
-            parts.append(_Part(block.removeprefix("range "), _parse(texts, in_range=True)))
+            parts.append(_PathExpression(block.removeprefix("range "), _parse(texts, in_range=True)))
         elif re.fullmatch(r"""(['"]).*\1""", block):
             parts.append(re.sub(r"\\.", lambda match: _ESCAPES.get(match[0], match[0][1]), block[1:-1]))
         else:
-            parts.append(_Part(block))
+            parts.append(_PathExpression(block))
     if in_range:
         raise ValueError("{range …} needs an {end}")
     return parts
 
 
-def _render(parts: Sequence[_Part | str], data: Any) -> str:
+def _render(parts: Sequence[_PathExpression | str], data: Any) -> str:
     made = ""
     for part in parts:
         if isinstance(part, str):
@@ -111,7 +111,7 @@ def _find(data: Any, path: str) -> list[Any]:
         return _collect_values(add_kubernetes_fields(data), path)
     except LookupError as error:
         step = error.args[0]
-        advice = ADVICE.get(step, "`-o json` shows the fields")
+        advice = MISSING_FIELD_HINTS.get(step, "`-o json` shows the fields")
         raise ValueError(f"there is no {step!r} for {path!r}; {advice}") from None
 
 

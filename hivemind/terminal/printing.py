@@ -16,7 +16,7 @@ from hivemind.terminal.remarks import warn
 from hivemind.terminal.table import choose_columns, compute_widths, escape_controls, lay_out_row, measure_width
 from hivemind.terminal.terminal_text import measure_columns
 
-_ENDLESS = 2**31 - 1
+_UNLIMITED_WIDTH = 2**31 - 1
 _GAP = 2
 """The number of spaces between table columns."""
 _COMMANDS = ("args", "command", "entrypoint")
@@ -42,9 +42,9 @@ def show(
         click.echo(format_yaml(data), nl=False)
     elif output == "name":
         for row in data if isinstance(data, list) else [data]:
-            _print_chosen("jsonpath={.metadata.name}", row, headers)
+            _print_with_template("jsonpath={.metadata.name}", row, headers)
     elif "=" in output:
-        _print_chosen(output, data, headers)
+        _print_with_template(output, data, headers)
     elif isinstance(data, list):
         _print_table(data, columns or {}, headers, wide)
     else:
@@ -56,7 +56,7 @@ def show(
         )
 
 
-def _print_chosen(output: str, data: Any, headers: bool) -> None:
+def _print_with_template(output: str, data: Any, headers: bool) -> None:
     """Print `data` in one of kubectl's formats: ``jsonpath=…``, ``go-template=…`` or ``custom-columns=…``."""
     from hivemind.terminal.json_path import fill_template, make_cells
 
@@ -92,7 +92,7 @@ def format_yaml(data: Any) -> str:
     import yaml
 
     def dump(dumper: type[Any]) -> str:
-        text: str = yaml.dump(data, Dumper=dumper, sort_keys=False, allow_unicode=True, width=_ENDLESS)
+        text: str = yaml.dump(data, Dumper=dumper, sort_keys=False, allow_unicode=True, width=_UNLIMITED_WIDTH)
         return text
 
     # libyaml is five times as fast, but escapes characters above U+FFFF, such as emoji. PyYAML itself writes
@@ -130,7 +130,7 @@ def _make_grid(cells: Sequence[Sequence[str]], width: int | None) -> list[list[s
 
 def _print_details(data: Mapping[str, Any]) -> None:
     """Print an object's non-empty fields, or all its fields if all are empty."""
-    data = _set(data) or data
+    data = _drop_empty_fields(data) or data
     first = max(map(measure_width, data), default=0)
     room = None if (width := _get_width()) is None else width - first - _GAP
     for key, value in data.items():
@@ -139,20 +139,20 @@ def _print_details(data: Mapping[str, Any]) -> None:
         _print(["  ".join(line).rstrip() for line in lay_out_row([key, text], widths)])
 
 
-def _set(data: Mapping[str, Any]) -> dict[str, Any]:
+def _drop_empty_fields(data: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in data.items() if value is not None and value not in ("", [], {})}
 
 
 def _format_detail(name: str, value: Any, room: int | None) -> str:
     """Format a field for the detail view: a list of mappings as a table, a mapping as lines, the rest as YAML."""
     if isinstance(value, dict):
-        lines = [(key, format_with_unit(key, item)) for key, item in (_set(value) or value).items()]
+        lines = [(key, format_with_unit(key, item)) for key, item in (_drop_empty_fields(value) or value).items()]
         if all(_is_plain(item) for _, item in lines):
             return "\n".join(f"{escape_controls(key)}: {format_cell(item)}" for key, item in lines)
         return escape_controls(format_yaml(dict(lines)).strip())
     if isinstance(value, list) and value:
         if all(isinstance(row, dict) and all(map(_is_plain, row.values())) for row in value):
-            names = list(dict.fromkeys(key for row in value for key in _set(row)))
+            names = list(dict.fromkeys(key for row in value for key in _drop_empty_fields(row)))
             rows = [[format_cell(format_with_unit(key, row.get(key))) for key in names] for row in value]
             header = [key.removesuffix("_id").replace("_count", "s").replace("_", " ").upper() for key in names]
             return "\n".join(line for lines in _make_grid([header, *rows], room) for line in lines)

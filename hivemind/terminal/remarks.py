@@ -13,7 +13,7 @@ import click
 _warned: ContextVar[set[str] | None] = ContextVar("warned", default=None)
 
 
-class Exit(enum.IntEnum):
+class ExitCode(enum.IntEnum):
     GENERAL = 1
     USAGE = 2
     CONNECTION = 3
@@ -50,7 +50,7 @@ def explain_interrupt(text: str) -> Iterator[None]:
     if interrupted:
         click.echo(err=True)
         print_remark(text)
-        sys.exit(Exit.INTERRUPTED)
+        sys.exit(ExitCode.INTERRUPTED)
 
 
 def warn(text: str) -> None:

@@ -12,7 +12,7 @@ from hivemind.terminal.printing import show
 from hivemind.terminal.terminal_text import escape_controls
 
 
-def print_survival(output: str, answer: Mapping[str, Any], *, is_qualified: bool) -> None:
+def print_failure_impact(output: str, answer: Mapping[str, Any], *, is_qualified: bool) -> None:
     """Print the impact of each node's failure. With `is_qualified`, names include their namespaces."""
     if output != "table":
         show(output, answer)

@@ -15,8 +15,8 @@ _NARROW = re.compile("[ -~°-ʯ‘-…▀-▟]*")
 
 For other characters, rich determines the width.
 """
-_LONGEST_WORD = 40
-_MOST_LINES = 4
+_MAX_WORD_WIDTH = 40
+_MAX_CELL_LINES = 4
 """Roughly how many lines a cell may wrap to before its column is dropped."""
 _WORDS = re.compile(r"\S+\s*|\s+")
 
@@ -46,7 +46,11 @@ def choose_columns(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[
     then those on the right. The first column is always kept. The first of `rows` holds the headers.
     """
     least = [
-        max(word, measure_width(column[0]), min(_LONGEST_WORD, max(map(_measure_widest_line, column)) // _MOST_LINES))
+        max(
+            word,
+            measure_width(column[0]),
+            min(_MAX_WORD_WIDTH, max(map(_measure_widest_line, column)) // _MAX_CELL_LINES),
+        )
         for word, column in zip(_measure_word_widths(rows), zip(*rows, strict=True), strict=True)
     ]
     empty = {place for place, column in enumerate(zip(*rows[1:], strict=True)) if set(column) == {"-"}}
@@ -57,9 +61,9 @@ def choose_columns(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[
 
 
 def _measure_word_widths(rows: Sequence[Sequence[str]]) -> list[int]:
-    """Return the width of each column's longest word, capped at `_LONGEST_WORD`. Longer words may be broken."""
+    """Return the width of each column's longest word, capped at `_MAX_WORD_WIDTH`. Longer words may be broken."""
     return [
-        min(_LONGEST_WORD, max(max(map(measure_width, cell.split()), default=0) for cell in column))
+        min(_MAX_WORD_WIDTH, max(max(map(measure_width, cell.split()), default=0) for cell in column))
         for column in zip(*rows, strict=True)
     ]
 
@@ -69,7 +73,7 @@ def lay_out_row(row: Sequence[str], widths: Sequence[int]) -> list[list[str]]:
     if all(cell.isascii() and len(cell) <= width and "\n" not in cell for cell, width in zip(row, widths, strict=True)):
         return [[cell.ljust(width) for cell, width in zip(row, widths, strict=True)]]
     columns = [
-        [part for line in cell.split("\n") for part in _fold(line, width)]
+        [part for line in cell.split("\n") for part in _wrap_line(line, width)]
         for cell, width in zip(row, widths, strict=True)
     ]
     return [
@@ -114,7 +118,7 @@ def _narrow(widths: list[int], room: int) -> list[int]:
     return widths
 
 
-def _fold(line: str, width: int) -> Iterator[str]:
+def _wrap_line(line: str, width: int) -> Iterator[str]:
     """Break `line` between words, and within words that are too long."""
     if measure_width(line) <= width:
         yield line

@@ -16,14 +16,14 @@ from typing import BinaryIO, TextIO
 _CONTROL = re.compile(r"(?!\x1b\[[0-9;:]*m)[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 _UNFINISHED_COLOUR = re.compile(r"\x1b(?:\[[0-9;:]{0,64})?\Z")
 _STDOUT = 1
-_USUAL_COLUMNS = 80
+_DEFAULT_COLUMNS = 80
 
 
 def escape_controls(text: str) -> str:
     return _CONTROL.sub(lambda match: ascii(match[0])[1:-1], text)
 
 
-class _Terminal(io.TextIOWrapper):
+class _EscapingWriter(io.TextIOWrapper):
     def write(self, text: str, /) -> int:
         super().write(escape_controls(text))
         return len(text)
@@ -57,12 +57,12 @@ def _filter_stream(stream: TextIO) -> TextIO:
     # Open a separate file object with closefd=False, so that closing this wrapper does not close `stream`. Use `open`
     # rather than `io.FileIO`, which on Windows would send the wrong encoding to a console.
     buffer = open(stream.fileno(), "wb", io.DEFAULT_BUFFER_SIZE, closefd=False)  # noqa: SIM115
-    return _Terminal(buffer, stream.encoding, stream.errors, line_buffering=True, write_through=True)
+    return _EscapingWriter(buffer, stream.encoding, stream.errors, line_buffering=True, write_through=True)
 
 
 def get_unfiltered(stream: TextIO) -> TextIO:
     """Return the unfiltered standard stream behind `stream`, for Hivemind's own control sequences."""
-    if not isinstance(stream, _Terminal):
+    if not isinstance(stream, _EscapingWriter):
         return stream
     return (sys.__stdout__ if stream is sys.stdout else sys.__stderr__) or stream
 
@@ -97,6 +97,6 @@ def measure_columns() -> int:
     if given.isdecimal() and int(given) > 0:
         return int(given)
     try:
-        return os.get_terminal_size(_STDOUT).columns or _USUAL_COLUMNS
+        return os.get_terminal_size(_STDOUT).columns or _DEFAULT_COLUMNS
     except OSError:
-        return _USUAL_COLUMNS
+        return _DEFAULT_COLUMNS

@@ -9,15 +9,15 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec import Struct
 
 from api.interfaces.upgrade import NodeUpgrade, NodeUpgradeStatus, UpgradeRefused
-from consensus.model.node import Node, NodeStatus, name_nodes
-from consensus.model.part_alerts import list_failing_parts
+from consensus.model.node import Node, NodeStatus, format_node_ids
+from consensus.model.part_alerts import list_failing_components
 from consensus.queries.reboots import find_running_reboot
 from consensus.store.state import State
 from hivemind.installation.services import Installation, Method, SwapState
 from hivemind.upgrade.commands import explain_manual_upgrade
 
 
-class Survey(Struct, frozen=True, kw_only=True):
+class ClusterInventory(Struct, frozen=True, kw_only=True):
     """A snapshot of the cluster and of the versions installed on its nodes.
 
     Attributes:
@@ -38,7 +38,7 @@ class Survey(Struct, frozen=True, kw_only=True):
         return [(node_id, each) for node_id, each in sorted(self.installations.items()) if each is not None]
 
 
-def choose_source(survey: Survey, preferred: str) -> str:
+def choose_source(survey: ClusterInventory, preferred: str) -> str:
     """Choose a node that runs the newest build: by feature level, then version, then first installation time.
 
     If several nodes run that build, choose `preferred` if possible. Raises UpgradeRefused if two builds tie.
@@ -47,7 +47,7 @@ def choose_source(survey: Survey, preferred: str) -> str:
     # newer.
     first_s: dict[str, float] = {}
     for _, each in survey.list_described():
-        first_s[each.digest] = min(first_s.get(each.digest, math.inf), _date_installation(each))
+        first_s[each.digest] = min(first_s.get(each.digest, math.inf), _get_installed_at_s(each))
     ranks = {node_id: (*_rank_version(each), first_s[each.digest]) for node_id, each in survey.list_described()}
     if not ranks:
         raise UpgradeRefused("no node reports its version")
@@ -56,7 +56,7 @@ def choose_source(survey: Survey, preferred: str) -> str:
     newest = [node_id for node_id, rank in ranks.items() if rank == highest]
     if len({digests[node_id] for node_id in newest}) > 1:
         raise UpgradeRefused(
-            f"{name_nodes(newest)} run different builds of one version, and none is known to be the newest: select the"
+            f"{format_node_ids(newest)} run different builds of one version, and none is known to be the newest: select the"
             " source with `hivemind cluster upgrade --from NODE`"
         )
     return preferred if digests.get(preferred) == digests[newest[0]] else newest[0]
@@ -67,7 +67,7 @@ def _rank_version(installed: Installation) -> tuple[int, tuple[int, ...]]:
     return installed.feature_level, tuple(map(int, release[0].split("."))) if release else ()
 
 
-def _date_installation(installed: Installation) -> float:
+def _get_installed_at_s(installed: Installation) -> float:
     """Return when a machine got its current build, in Unix seconds.
 
     An upgrade's start time takes precedence, because the upgrade may have reused files from an earlier installation.
@@ -78,7 +78,7 @@ def _date_installation(installed: Installation) -> float:
     return -math.inf if installed.installed_at_s is None else installed.installed_at_s
 
 
-def list_absences(survey: Survey) -> Iterator[str]:
+def list_restart_blockers(survey: ClusterInventory) -> Iterator[str]:
     """Yield the reasons why no daemon may be restarted now, such as a node that is not ready.
 
     If all nodes are ready, a cluster with three or more voters keeps its quorum during one restart.
@@ -96,40 +96,40 @@ def list_absences(survey: Survey) -> Iterator[str]:
             yield survey.silent.get(node.id, f"node {node.id} has just joined")
 
 
-def list_open_swaps(survey: Survey) -> Iterator[str]:
+def list_open_swaps(survey: ClusterInventory) -> Iterator[str]:
     """Yield a message for each node whose new version is not confirmed yet, and whose daemon may thus restart."""
     for node_id, installed in survey.list_described():
         if installed.swap is not None and not installed.swap.state.is_final:
             yield f"node {node_id} is still verifying its new version"
 
 
-def list_downgrades(survey: Survey, source: str, program: Installation) -> Iterator[str]:
+def list_downgrades(survey: ClusterInventory, source: str, program: Installation) -> Iterator[str]:
     """Yield a message if `program` would be a downgrade, unable to read data stored at a higher feature level."""
     higher = [node_id for node_id, each in survey.list_described() if each.feature_level > program.feature_level]
     if higher:
-        yield f"node {source} supports only feature level {program.feature_level}, which is below {name_nodes(higher)}"
+        yield f"node {source} supports only feature level {program.feature_level}, which is below {format_node_ids(higher)}"
 
 
-def list_troubles(state: State, node_id: str) -> set[str]:
+def list_node_errors(state: State, node_id: str) -> set[str]:
     """Describe a node's conditions and failing components. The upgrade stops if a new version adds any."""
     node = state.nodes.get(node_id)
     parts = {
         f"its component {part} is failing"
-        for each, part in list_failing_parts(state.alerts.values())
+        for each, part in list_failing_components(state.alerts.values())
         if each == node_id
     }
     return parts | {f"it has the condition {each.kind}" for each in (node.conditions if node is not None else ())}
 
 
-def order_turns(node_ids: Iterable[str], survey: Survey) -> list[str]:
+def order_nodes_for_upgrade(node_ids: Iterable[str], survey: ClusterInventory) -> list[str]:
     """Return the nodes in upgrade order: non-voters first, as they carry the least risk, and the leader last."""
     return sorted(node_ids, key=lambda node_id: (node_id == survey.leader, node_id in survey.voters, node_id))
 
 
-def plan_nodes(survey: Survey, program: Installation, install_command: str) -> list[NodeUpgrade]:
+def plan_nodes(survey: ClusterInventory, program: Installation, install_command: str) -> list[NodeUpgrade]:
     """Return the planned action for each responding node in an upgrade to `program`."""
     planned = []
-    for node_id in order_turns(survey.installations.keys() & survey.state.nodes.keys(), survey):
+    for node_id in order_nodes_for_upgrade(survey.installations.keys() & survey.state.nodes.keys(), survey):
         installed, facts = survey.installations[node_id], survey.state.nodes[node_id].facts
         message = command = ""
         if installed is not None and installed.digest == program.digest:
@@ -153,7 +153,7 @@ def plan_nodes(survey: Survey, program: Installation, install_command: str) -> l
     return sorted(planned, key=lambda each: (each.status is not NodeUpgradeStatus.CURRENT, bool(each.message)))
 
 
-def list_warnings(survey: Survey, planned: Iterable[NodeUpgrade]) -> Iterator[str]:
+def list_warnings(survey: ClusterInventory, planned: Iterable[NodeUpgrade]) -> Iterator[str]:
     for each in planned:
         if each.status is not NodeUpgradeStatus.CURRENT and each.node_id in survey.voters and len(survey.voters) < 3:
             yield f"while node {each.node_id} restarts, the cluster has no leader and accepts no changes"

@@ -19,7 +19,7 @@ log = structlog.get_logger()
 FOLDER = "upgrades"
 
 
-class Record:
+class UpgradeStore:
     """The upgrade folder in a data directory, which is created the first time that the node drives an upgrade."""
 
     def __init__(self, data_dir: Path) -> None:

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from api.interfaces.upgrade import NodeUpgradeStatus, Upgrade, UpgradeStatus
 from consensus import clock
 from consensus.encoding.timestamp import format_utc
-from consensus.model.node import name_nodes
+from consensus.model.node import format_node_ids
 from consensus.model.operation import Step
 from consensus.queries.operations import list_node_conflicts
-from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, LONGEST_SWAP_S, Swap, SwapRequest, SwapState
+from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, MAX_SWAP_DURATION_S, Swap, SwapRequest, SwapState
 from hivemind.upgrade import plan
-from hivemind.upgrade.plan import Survey
+from hivemind.upgrade.plan import ClusterInventory
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.peers.nodes import Nodes
 
@@ -25,9 +25,9 @@ log = structlog.get_logger()
 
 SETTLE_S = 120.0
 """How long the cluster may take to become healthy again before the next node is upgraded."""
-_UNBEGUN_S = 60.0
+_SWAP_START_TIMEOUT_S = 60.0
 """How long to wait for a node to report a new swap, after a request whose response was lost."""
-_LOOK_S = 1.0
+_POLL_INTERVAL_S = 1.0
 
 
 class _Stopped(Exception):
@@ -55,7 +55,7 @@ def end_upgrade(upgrade: Upgrade, status: UpgradeStatus, message: str) -> Upgrad
 def conclude_upgrade(upgrade: Upgrade) -> Upgrade:
     """Return `upgrade` marked as completed, or as incomplete if some nodes need a manual upgrade."""
     if manual := [each.node_id for each in upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL]:
-        return end_upgrade(upgrade, UpgradeStatus.INCOMPLETE, f"{name_nodes(manual)} must be upgraded manually")
+        return end_upgrade(upgrade, UpgradeStatus.INCOMPLETE, f"{format_node_ids(manual)} must be upgraded manually")
     return end_upgrade(upgrade, UpgradeStatus.COMPLETED, f"all nodes run the version of {upgrade.source}")
 
 
@@ -72,7 +72,7 @@ class Rollout:
         upgrade: Upgrade,
         nodes: Nodes,
         *,
-        survey: Callable[[], Awaitable[Survey]],
+        survey: Callable[[], Awaitable[ClusterInventory]],
         store: Callable[[Upgrade], Awaitable[None]],
     ) -> None:
         self.upgrade = upgrade
@@ -109,80 +109,80 @@ class Rollout:
 
     async def _upgrade_nodes(self) -> None:
         while True:
-            survey = await self._wait_until_whole()
+            survey = await self._wait_until_healthy()
             self._drop_former_members(survey)
             waiting = [each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.WAITING]
             if not waiting:
                 break
             if self._is_cancelled:
                 raise _Cancelled
-            await self._upgrade_node(plan.order_turns(waiting, survey)[0], survey)
+            await self._upgrade_node(plan.order_nodes_for_upgrade(waiting, survey)[0], survey)
         # Since the plan was made, a node may have joined with the old version, or rolled back to it.
         manual = {each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL}
         current = {node_id for node_id, each in survey.list_described() if each.digest == self.upgrade.digest}
         if behind := survey.installations.keys() - current - manual:
-            raise _Stopped(f"the version of {name_nodes(behind)} changed during the upgrade")
+            raise _Stopped(f"the version of {format_node_ids(behind)} changed during the upgrade")
 
-    async def _wait_until_whole(self) -> Survey:
+    async def _wait_until_healthy(self) -> ClusterInventory:
         """Wait until it is safe to restart the next daemon. Raises _Stopped or _Cancelled."""
         began_at_s = trio.current_time()
         while True:
             survey = await self._survey()
             swaps = list(plan.list_open_swaps(survey))
-            reasons = [*plan.list_absences(survey), *self._list_new_troubles(survey), *swaps]
+            reasons = [*plan.list_restart_blockers(survey), *self._list_new_errors(survey), *swaps]
             claims = [] if reasons else self._list_claims(survey)
             if not reasons and not claims:
-                self._say("")
+                self._set_message("")
                 return survey
             if self._is_cancelled:
                 raise _Cancelled
             if claims:
                 # Restart the timeout: these operations have their own time limits, and may take hours.
                 began_at_s, reasons = trio.current_time(), claims
-            if trio.current_time() - began_at_s > SETTLE_S + (LONGEST_SWAP_S if swaps else 0.0):
+            if trio.current_time() - began_at_s > SETTLE_S + (MAX_SWAP_DURATION_S if swaps else 0.0):
                 raise _Stopped("; ".join(reasons))
-            self._say(f"waiting: {'; '.join(reasons)}")
-            await trio.sleep(_LOOK_S)
+            self._set_message(f"waiting: {'; '.join(reasons)}")
+            await trio.sleep(_POLL_INTERVAL_S)
 
-    def _list_claims(self, survey: Survey) -> list[str]:
+    def _list_claims(self, survey: ClusterInventory) -> list[str]:
         """Describe the operations that restarting the next node's daemon would interrupt."""
         members = {node.id for node in survey.list_members()}
         waiting = [each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.WAITING]
         turns = [each for each in waiting if each in members]
         return [
             f"node {node_id} is needed for {claim.describe()}"
-            for node_id in (plan.order_turns(turns, survey)[:1] if turns else ())
+            for node_id in (plan.order_nodes_for_upgrade(turns, survey)[:1] if turns else ())
             for claim in list_node_conflicts(survey.state, Step.DAEMON_RESTART, node_id)
         ]
 
-    def _list_new_troubles(self, survey: Survey) -> list[str]:
+    def _list_new_errors(self, survey: ClusterInventory) -> list[str]:
         return [
             f"since the upgrade of node {node_id}, {trouble}"
             for node_id, before in self._troubles_before.items()
-            for trouble in sorted(plan.list_troubles(survey.state, node_id) - before)
+            for trouble in sorted(plan.list_node_errors(survey.state, node_id) - before)
         ]
 
-    def _drop_former_members(self, survey: Survey) -> None:
+    def _drop_former_members(self, survey: ClusterInventory) -> None:
         members = {node.id for node in survey.list_members()}
         self.upgrade = replace(self.upgrade, nodes=[each for each in self.upgrade.nodes if each.node_id in members])
 
-    async def _upgrade_node(self, node_id: str, survey: Survey) -> None:
+    async def _upgrade_node(self, node_id: str, survey: ClusterInventory) -> None:
         """Upgrade one node, and wait until its new version is confirmed. Raises _Stopped."""
         before = survey.installations[node_id]
         if before is not None and before.digest == self.upgrade.digest:
-            await self._mark(node_id, NodeUpgradeStatus.CURRENT)
+            await self._set_node_status(node_id, NodeUpgradeStatus.CURRENT)
             return
-        self._troubles_before[node_id] = plan.list_troubles(survey.state, node_id)
-        await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "downloading the new version")
+        self._troubles_before[node_id] = plan.list_node_errors(survey.state, node_id)
+        await self._set_node_status(node_id, NodeUpgradeStatus.UPGRADING, "downloading the new version")
         try:
             swap = await self._swap(node_id, before.swap if before is not None else None)
         except _Stopped as error:
-            await self._mark(node_id, NodeUpgradeStatus.FAILED, str(error))
+            await self._set_node_status(node_id, NodeUpgradeStatus.FAILED, str(error))
             raise _Stopped(f"node {node_id} was not upgraded: {error}") from error
         if swap.state is SwapState.ROLLED_BACK:
-            await self._mark(node_id, NodeUpgradeStatus.ROLLED_BACK, swap.reason, log=list(swap.log))
+            await self._set_node_status(node_id, NodeUpgradeStatus.ROLLED_BACK, swap.reason, log=list(swap.log))
             raise _Stopped(f"node {node_id} was rolled back to its previous version: {swap.reason}")
-        await self._mark(node_id, NodeUpgradeStatus.UPGRADED)
+        await self._set_node_status(node_id, NodeUpgradeStatus.UPGRADED)
 
     async def _swap(self, node_id: str, earlier: Swap | None) -> Swap:
         """Start a node's swap, and return it once it is confirmed or rolled back. Raises _Stopped.
@@ -198,11 +198,11 @@ class Rollout:
             problem = str(error)
         except GatewayError as error:
             raise _Stopped(str(error)) from error
-        await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "restarting")
+        await self._set_node_status(node_id, NodeUpgradeStatus.UPGRADING, "restarting")
         began_at_s = trio.current_time()
-        with trio.move_on_after(LONGEST_SWAP_S + SETTLE_S):
+        with trio.move_on_after(MAX_SWAP_DURATION_S + SETTLE_S):
             while True:
-                await trio.sleep(_LOOK_S)
+                await trio.sleep(_POLL_INTERVAL_S)
                 try:
                     installed = await self._nodes.call(node_id, INSTALLATION, None)
                 except GatewayError:
@@ -210,23 +210,25 @@ class Rollout:
                     continue
                 swap = installed.swap
                 if swap is None or swap == earlier or swap.digest != request.digest:
-                    if trio.current_time() - began_at_s > _UNBEGUN_S:
+                    if trio.current_time() - began_at_s > _SWAP_START_TIMEOUT_S:
                         raise _Stopped(problem)
                 elif swap.state.is_final:
                     return swap
                 elif swap.state is SwapState.ROLLING_BACK:
-                    await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "rolling back to its previous version")
+                    await self._set_node_status(
+                        node_id, NodeUpgradeStatus.UPGRADING, "rolling back to its previous version"
+                    )
                 elif installed.digest == request.digest:
-                    await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "checking that it keeps running")
+                    await self._set_node_status(node_id, NodeUpgradeStatus.UPGRADING, "checking that it keeps running")
         raise _Stopped(
-            f"it has not come back within {LONGEST_SWAP_S + SETTLE_S:g} s; see `journalctl -u hivemind` on its machine"
+            f"it has not come back within {MAX_SWAP_DURATION_S + SETTLE_S:g} s; see `journalctl -u hivemind` on its machine"
         )
 
-    def _say(self, message: str) -> None:
+    def _set_message(self, message: str) -> None:
         if not self._is_cancelled:
             self.upgrade = replace(self.upgrade, message=message)
 
-    async def _mark(self, node_id: str, status: NodeUpgradeStatus, message: str = "", **fields: Any) -> None:
+    async def _set_node_status(self, node_id: str, status: NodeUpgradeStatus, message: str = "", **fields: Any) -> None:
         nodes = [
             replace(each, status=status, message=message, **fields) if each.node_id == node_id else each
             for each in self.upgrade.nodes

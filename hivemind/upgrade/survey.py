@@ -6,13 +6,13 @@ from api.containers.each_node import ask_nodes
 from consensus.raft import RaftNode
 from consensus.replica.state_machine import StateMachine
 from hivemind.installation.services import INSTALLATION, Installation
-from hivemind.upgrade.plan import Survey
+from hivemind.upgrade.plan import ClusterInventory
 from runtime.container_access import NodeUnreachable
 from runtime.peers.errors import PeerRefusal
 from runtime.peers.nodes import Nodes
 
 
-async def survey_cluster(fsm: StateMachine, raft: RaftNode, nodes: Nodes) -> Survey:
+async def fetch_cluster_inventory(fsm: StateMachine, raft: RaftNode, nodes: Nodes) -> ClusterInventory:
     """Return the cluster's state and each node's installation.
 
     Unresponsive nodes are listed, not raised as errors.
@@ -27,7 +27,7 @@ async def survey_cluster(fsm: StateMachine, raft: RaftNode, nodes: Nodes) -> Sur
             raise
 
     answers, problems = await ask_nodes(fsm.state, None, ask)
-    return Survey(
+    return ClusterInventory(
         state=fsm.state,
         leader=raft.leader_id,
         voters=raft.voters,

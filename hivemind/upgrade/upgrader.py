@@ -31,15 +31,15 @@ from consensus.model.operation import Activity, Step
 from consensus.raft import RaftNode
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from consensus.replica.turns import TurnRefused, make_operation, taking_turn
+from consensus.replica.turns import TurnRefused, hold_operation_lock, make_operation
 from hivemind.upgrade import plan
 from hivemind.upgrade.commands import make_install_command
-from hivemind.upgrade.plan import Survey
-from hivemind.upgrade.record import Record
+from hivemind.upgrade.plan import ClusterInventory
+from hivemind.upgrade.record import UpgradeStore
 from hivemind.upgrade.rollout import Rollout, conclude_upgrade, end_upgrade
-from hivemind.upgrade.survey import survey_cluster
+from hivemind.upgrade.survey import fetch_cluster_inventory
 from runtime.peers.nodes import Nodes
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 log = structlog.get_logger()
 
@@ -69,10 +69,10 @@ class Upgrader:
         self._proposer = proposer
         self._raft = raft
         self._nodes = nodes
-        self._record = Record(data_dir)
+        self._record = UpgradeStore(data_dir)
         self._read_barrier = read_barrier
         self._get_public_key_pin = get_public_key_pin
-        self._survey = partial(survey_cluster, fsm, raft, nodes)
+        self._survey = partial(fetch_cluster_inventory, fsm, raft, nodes)
         self._rollout: Rollout | None = None
         self._begin, self._begun = trio.open_memory_channel[Rollout](math.inf)
         nodes.serve(START_UPGRADE, self._start)
@@ -83,15 +83,15 @@ class Upgrader:
         """Execute upgrades as they are started, until cancelled."""
         async with trio.open_nursery() as nursery:
             async for rollout in self._begun:
-                with contained("upgrade"):
-                    await self._run_visibly(rollout, nursery)
+                with catch_and_report("upgrade"):
+                    await self._run_as_operation(rollout, nursery)
 
-    async def _run_visibly(self, rollout: Rollout, nursery: trio.Nursery) -> None:
+    async def _run_as_operation(self, rollout: Rollout, nursery: trio.Nursery) -> None:
         """Run an upgrade while it is registered as a cluster operation, so that the state machine rejects reboots."""
         title, own = "an upgrade of the cluster", self._nodes.node_id
         row = make_operation(self._fsm.state, own, Step.CLUSTER_MAINTENANCE, Activity.CLUSTER_UPGRADE, title)
         try:
-            async with taking_turn(self._fsm, self._proposer, row, nursery.start_soon):
+            async with hold_operation_lock(self._fsm, self._proposer, row, nursery.start_soon):
                 await rollout.run()
         except (TurnRefused, ConsensusError) as error:
             rollout.upgrade = end_upgrade(rollout.upgrade, UpgradeStatus.FAILED, str(error))
@@ -121,9 +121,9 @@ class Upgrader:
 
     async def _start(self, request: UpgradeRequest) -> Upgrade:
         own = self._nodes.node_id
-        await self._refuse_rivals()
+        await self._refuse_concurrent_upgrade()
         survey = await self._survey()
-        _refuse(list(plan.list_absences(survey)))
+        _refuse(list(plan.list_restart_blockers(survey)))
         source = request.source or plan.choose_source(survey, own)
         if survey.installations.get(source) is None:
             raise UpgradeRefused(f"the version of node {source} cannot upgrade other nodes")
@@ -139,7 +139,7 @@ class Upgrader:
             return conclude_upgrade(upgrade)
         return await self._begin_rollout(upgrade)
 
-    def _plan(self, survey: Survey) -> Upgrade:
+    def _plan(self, survey: ClusterInventory) -> Upgrade:
         """Plan an upgrade of the cluster to this node's version. Raises UpgradeRefused."""
         own = self._nodes.node_id
         program = survey.installations[own]
@@ -161,13 +161,13 @@ class Upgrader:
     async def _begin_rollout(self, upgrade: Upgrade) -> Upgrade:
         """Back up the state, and pass the upgrade to `run`. Raises UpgradeRefused."""
         if (running := self._get_running()) is not None:
-            raise _make_rival_error(running.upgrade)
+            raise _make_concurrent_upgrade_error(running.upgrade)
         previous = self._rollout
         rollout = self._rollout = Rollout(upgrade, self._nodes, survey=self._survey, store=self._record.write)
         try:
             # Check again now that this upgrade is visible to others, so that if two start at once, at least one sees
             # the other.
-            await self._refuse_rivals(besides=upgrade.id)
+            await self._refuse_concurrent_upgrade(besides=upgrade.id)
             backup = await self._record.back_up(self._raft, upgrade)
             rollout.upgrade = replace(rollout.upgrade, backup=str(backup))
             await self._record.write(rollout.upgrade)
@@ -178,17 +178,17 @@ class Upgrader:
         self._begin.send_nowait(rollout)
         return rollout.upgrade
 
-    async def _refuse_rivals(self, *, besides: str | None = None) -> None:
+    async def _refuse_concurrent_upgrade(self, *, besides: str | None = None) -> None:
         """Catch up with the leader, and raise UpgradeRefused if another upgrade is running."""
         try:
             await self._read_barrier()
         except Unavailable as error:
             raise UpgradeRefused(f"the cluster has no leader: {error}") from error
         if (running := await find_running_upgrade(self._fsm.state, self._nodes, besides=besides)) is not None:
-            raise _make_rival_error(running)
+            raise _make_concurrent_upgrade_error(running)
 
 
-def _make_rival_error(running: Upgrade) -> UpgradeRefused:
+def _make_concurrent_upgrade_error(running: Upgrade) -> UpgradeRefused:
     return UpgradeRefused(f"an upgrade to the version of node {running.source} is running")
 
 

@@ -11,17 +11,17 @@ import click
 import trio
 from msgspec import Struct
 
-from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MOST_RESTARTS, FindingKind
+from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MAX_RESTARTS, FindingKind
 from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.terminal.progress import Bar, show_bar
-from hivemind.terminal.remarks import Exit, explain_interrupt, warn
+from hivemind.terminal.remarks import ExitCode, explain_interrupt, warn
 from hivemind.watching.connection import OutputConnection
-from hivemind.watching.diagnosis import SERVING, explain, has_finding, is_failing
-from hivemind.watching.polling import Undecided, look_on_events
-from hivemind.watching.rollout_progress import is_rolling_back, wait_for_rollout, wait_for_undo
+from hivemind.watching.diagnosis import SERVING_HEALTH, explain, has_finding, is_failing
+from hivemind.watching.polling import Undecided, poll_on_events
+from hivemind.watching.rollout_progress import is_rolling_back, wait_for_rollback, wait_for_rollout
 
-_PROOF_S, _PROOF_AFTER_RESTART_S = 3.0, 10.0
+_MIN_UPTIME_S, _MIN_UPTIME_AFTER_RESTART_S = 3.0, 10.0
 """How long a container must run to count as started, initially and after a restart.
 
 Most failing programs exit immediately, and the cluster notices that within a second. After ten seconds of running, a
@@ -32,7 +32,7 @@ container's restart backoff is reset.
 Running = frozenset[tuple[str, int]]
 
 
-class _Result(Struct, frozen=True):
+class _ReplicaCheck(Struct, frozen=True):
     """The result of one check of an app's replicas. `problem` is None if the app is ready.
 
     Attributes:
@@ -67,7 +67,7 @@ class _CrashWatch:
         """Record the container's restart count, and return whether it is in a crash loop."""
         if not container.get("started_at"):
             return False
-        (key, count), now_s = _run(container), trio.current_time()
+        (key, count), now_s = _get_run_key(container), trio.current_time()
         first_count, since_s = self._first.setdefault(key, (count, now_s))
         if container["status"] != "failed" and not has_finding(container, FindingKind.CRASH_LOOP):
             return False
@@ -101,12 +101,12 @@ def wait_for_replicas(
             outcome = "fails" if result.is_final else f"is not ready after {timeout_s:g} s"
             click.echo(f"hivemind: {name} {outcome}: {result.problem}", err=True)
             explain(connection, result.culprit or name)
-            raise (SystemExit if result.is_final else Undecided)(Exit.GENERAL)
+            raise (SystemExit if result.is_final else Undecided)(ExitCode.GENERAL)
     for text in result.warnings if connection.output == "table" else ():
         warn(text)
     if result.rollout:
         if accepts_rollback and is_rolling_back(connection, result.rollout):
-            wait_for_undo(connection, result.rollout, timeout_s)
+            wait_for_rollback(connection, result.rollout, timeout_s)
         else:
             wait_for_rollout(connection, result.rollout, timeout_s)
         wait_for_replicas(connection, name, timeout_s)
@@ -120,9 +120,9 @@ def describe_unserved_domains(app: dict[str, Any]) -> list[str]:
     return [f"{app['name']} has exited with code 0, so nothing serves {', '.join(app['domains'])}; see `{logs}`"]
 
 
-async def _wait(client: Client, name: str, timeout_s: float, progress: Bar, *, is_deploy: bool) -> _Result:
-    result = _Result("no response yet")
-    look_once = partial(_look, client, name, progress, _CrashWatch(), is_deploy=is_deploy)
+async def _wait(client: Client, name: str, timeout_s: float, progress: Bar, *, is_deploy: bool) -> _ReplicaCheck:
+    result = _ReplicaCheck("no response yet")
+    look_once = partial(_check_replicas, client, name, progress, _CrashWatch(), is_deploy=is_deploy)
 
     async def look() -> bool:
         nonlocal result
@@ -132,13 +132,13 @@ async def _wait(client: Client, name: str, timeout_s: float, progress: Bar, *, i
             result = await look_once(proven=result.running)
         return result.problem is None or result.is_final or bool(result.rollout)
 
-    await look_on_events(client, f"app/{name}", look, timeout_s)
+    await poll_on_events(client, f"app/{name}", look, timeout_s)
     return result
 
 
-async def _look(
+async def _check_replicas(
     client: Client, name: str, progress: Bar, crashes: _CrashWatch, *, is_deploy: bool, proven: Running = frozenset()
-) -> _Result:
+) -> _ReplicaCheck:
     """Check the app's replicas once.
 
     `proven` holds the containers that have run long enough since the last check.
@@ -153,39 +153,41 @@ async def _look(
     waits_for = messages[0] if messages else "restarting" if outdated else "starting" if wanted else "stopping"
     if app["status"] == "completed":
         progress.update(done, wanted, f"{name}: completed")
-        return _Result(None, warnings=tuple(describe_unserved_domains(app)))
+        return _ReplicaCheck(None, warnings=tuple(describe_unserved_domains(app)))
     if app.get("deployment_id"):
-        return _Result("a rollout is in progress", rollout=app["deployment_id"])
+        return _ReplicaCheck("a rollout is in progress", rollout=app["deployment_id"])
     if culprit := app.get("failed_dependency"):
         problem = f"it depends on {culprit}, which has exited or failed"
-        return _Result(problem, is_final=True, culprit=culprit if "/" in culprit else f"{app['namespace']}/{culprit}")
+        return _ReplicaCheck(
+            problem, is_final=True, culprit=culprit if "/" in culprit else f"{app['namespace']}/{culprit}"
+        )
     watch_s = app.get("deploy_watch_s", 0.0) if is_deploy else 0.0
-    left = {c["id"]: _compute_unproven_s(app, c, watch_s) for c in ready if _run(c) not in proven}
+    left = {c["id"]: _compute_remaining_uptime_s(app, c, watch_s) for c in ready if _get_run_key(c) not in proven}
     unproven = {key: left_s for key, left_s in left.items() if left_s > 0}
     unplaced = app.get("mode") == "global" and not wanted and app["status"] != "scaled_down"
     is_complete = len(ready) == wanted == len(containers) and not (unplaced or outdated)
     if is_complete and not unproven:
         progress.update(done, wanted, f"{name}: {'running' if wanted else 'stopped'}")
-        return _Result(None, warnings=tuple(app.get("warnings", ())) if wanted else ())
+        return _ReplicaCheck(None, warnings=tuple(app.get("warnings", ())) if wanted else ())
     progress.update(done, wanted, f"{name}: {waits_for}")
     staying = [c for c in containers if not c.get("retired")]
     looping = [c for c in staying if crashes.record(c)]
-    lost = bool(looping) or any(_is_lost(c, app["restart"]) for c in staying)
+    lost = bool(looping) or any(_has_failed_permanently(c, app["restart"]) for c in staying)
     up = max(done - len(unproven), 0)
-    return _Result(
+    return _ReplicaCheck(
         problem=f"{up} of {wanted} replicas are ready" + (f" ({'; '.join(messages)})" if messages else ""),
         is_final=lost,
         look_again_s=max(unproven.values()) if is_complete and not lost else 0.0,
-        running=frozenset(map(_run, ready)),
+        running=frozenset(map(_get_run_key, ready)),
     )
 
 
 def _is_ready(container: dict[str, Any]) -> bool:
-    serves = container["status"] == "running" and container.get("health", SERVING[0]) in SERVING
+    serves = container["status"] == "running" and container.get("health", SERVING_HEALTH[0]) in SERVING_HEALTH
     return serves and not has_finding(container, FindingKind.CRASH_LOOP)
 
 
-def _run(container: dict[str, Any]) -> tuple[str, int]:
+def _get_run_key(container: dict[str, Any]) -> tuple[str, int]:
     return container["id"], _count_restarts(container)
 
 
@@ -194,16 +196,16 @@ def _count_restarts(container: dict[str, Any]) -> int:
     return int(container.get("unexpected_restarts", container.get("restart_count", 0)))
 
 
-def _is_lost(container: dict[str, Any], policy: dict[str, Any]) -> bool:
+def _has_failed_permanently(container: dict[str, Any], policy: dict[str, Any]) -> bool:
     """Return whether a container will not be restarted, has failed too often, or listens on the wrong port."""
     if container.get("health") == "unready" and has_finding(container, FindingKind.WRONG_PORT):
         return True
-    most = 0 if policy["policy"] == "no" else policy["max_attempts"] or MOST_RESTARTS
+    most = 0 if policy["policy"] == "no" else policy["max_attempts"] or MAX_RESTARTS
     restarts = container.get("restart_count", 0) if policy["max_attempts"] else _count_restarts(container)
     return container["status"] == "failed" and bool(restarts >= most)
 
 
-def _compute_unproven_s(app: dict[str, Any], container: dict[str, Any], watch_s: float) -> float:
+def _compute_remaining_uptime_s(app: dict[str, Any], container: dict[str, Any], watch_s: float) -> float:
     """Return how much longer a container must run before it counts as started.
 
     It must run for at least `watch_s`. If that is 0, a passing health check is enough, unless the container has
@@ -213,7 +215,7 @@ def _compute_unproven_s(app: dict[str, Any], container: dict[str, Any], watch_s:
         return 0.0
     checks = (app.get(name) for name in ("health_check", "startup_check", "readiness_check"))
     is_checked = any(check and not check.get("disable") for check in checks)
-    needed_s = _PROOF_AFTER_RESTART_S if _count_restarts(container) else 0.0 if is_checked else _PROOF_S
+    needed_s = _MIN_UPTIME_AFTER_RESTART_S if _count_restarts(container) else 0.0 if is_checked else _MIN_UPTIME_S
     needed_s = max(needed_s, watch_s)
     # The clocks of this machine and of the node may differ.
     return min(datetime.fromisoformat(container["started_at"]).timestamp() + needed_s - time.time(), needed_s)

@@ -9,7 +9,7 @@ from consensus.model.quantity import size_text
 from hivemind.client import ApiError, Client
 from hivemind.client.address import path_part
 from hivemind.terminal.progress import Bar, show_bar
-from hivemind.watching.polling import look_until
+from hivemind.watching.polling import poll_until
 
 
 async def wait_for_backups(
@@ -58,7 +58,7 @@ async def _wait_for_stack(client: Client, stack: str, number: int, bar: Bar, tit
             bar.move(percent, 100, f"{title}: {size_text(done)} of {size_text(total)}")
         return False
 
-    await look_until(look)
+    await poll_until(look)
     return result
 
 
@@ -69,5 +69,5 @@ async def _wait_for_state(client: Client) -> str:
         policy.update(await client.get("/backups/policy", consistent="true"))
         return not policy["state_pending"]
 
-    await look_until(look)
+    await poll_until(look)
     return policy["state_error"] or ""

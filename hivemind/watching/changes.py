@@ -11,7 +11,7 @@ from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.watching.connection import OutputConnection
 
-_CHANGES = {"CHANGE": "change", "KIND": "kind", "NAME": "name"}
+_CHANGE_COLUMNS = {"CHANGE": "change", "KIND": "kind", "NAME": "name"}
 
 
 CREDENTIAL = re.compile(
@@ -30,10 +30,10 @@ def looks_secret(name: str, value: str) -> bool:
 def show_changes(connection: OutputConnection, answer: dict[str, Any]) -> None:
     """Print a table of the deploy's objects, followed by the changed fields that a dry run found."""
     if connection.output != "table":
-        show(connection.output, answer, _CHANGES)
+        show(connection.output, answer, _CHANGE_COLUMNS)
         return
     rows = [{**item, "change": "unchanged"} if item["change"] == "none" else item for item in answer["objects"]]
-    show("table", rows, _CHANGES)
+    show("table", rows, _CHANGE_COLUMNS)
     # Older nodes do not report fields.
     for item in (each for each in answer["objects"] if each.get("fields")):
         click.echo(f"\n{item['kind']} {item['name']}")
@@ -52,11 +52,11 @@ def wait_for_changes(connection: OutputConnection, changes: list[dict[str, Any]]
     from hivemind.watching.replication import list_changed_volumes, wait_for_replication
 
     for change in changes:
-        wait_for(connection, change, timeout_s)
+        wait_for_app_change(connection, change, timeout_s)
     wait_for_replication(connection, list_changed_volumes(changes))
 
 
-def wait_for(connection: OutputConnection, change: dict[str, Any], timeout_s: float) -> None:
+def wait_for_app_change(connection: OutputConnection, change: dict[str, Any], timeout_s: float) -> None:
     """Wait for a changed app's deployment, or for its replicas if it has none. Exits with status 1 on failure."""
     from hivemind.watching.app_progress import wait_for_replicas
     from hivemind.watching.deployment_progress import wait_for_deployment

@@ -9,7 +9,7 @@ import click
 from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.watching.connection import OutputConnection
-from hivemind.watching.polling import look_until
+from hivemind.watching.polling import poll_until
 
 
 def wait_for_password(connection: OutputConnection, name: str, timeout_s: float) -> None:
@@ -26,7 +26,7 @@ def wait_for_password(connection: OutputConnection, name: str, timeout_s: float)
             login.update(await client.get(f"/databases/{path_part(name)}/login"))
             return login["outdated_apps"] != before or bool(login["stuck_apps"])
 
-        await look_until(look, timeout_s)
+        await poll_until(look, timeout_s)
         return bool(login.get("outdated_apps") != before)
 
     while connection.run(wait_for_progress) and login["outdated_apps"] and not login["stuck_apps"]:

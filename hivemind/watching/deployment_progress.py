@@ -8,7 +8,7 @@ from consensus.model.namespace import DEFAULT, qualified
 from hivemind.client import ApiError
 from hivemind.watching.app_progress import wait_for_replicas
 from hivemind.watching.connection import OutputConnection
-from hivemind.watching.rollout_progress import wait_for_rollout, wait_for_undo
+from hivemind.watching.rollout_progress import wait_for_rollback, wait_for_rollout
 
 _ENDED = ("completed", "failed", "rolled_back")
 
@@ -38,4 +38,4 @@ def undo_deployment(connection: OutputConnection, deployment_id: str) -> None:
         if has_ended():  # It failed and was rolled back automatically in the meantime.
             return
         raise
-    wait_for_undo(connection, deployment_id, math.inf)
+    wait_for_rollback(connection, deployment_id, math.inf)

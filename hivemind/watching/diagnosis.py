@@ -14,13 +14,13 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
     from hivemind.deploying.connection import Connection
 
-SERVING = ("healthy", "none", "degraded")
+SERVING_HEALTH = ("healthy", "none", "degraded")
 """The health statuses with which a container receives requests."""
-_LEAVING = ("stopping", "stopped", "completed")
+_STOPPING_STATUSES = ("stopping", "stopped", "completed")
 _FAULTS = ("crash_loop", "closed_port", "slow_start", "wrong_port")
 """The kinds of finding that need an explanation even while the container receives requests."""
 _LOG_LINES = 5
-_MOST = 3
+_MAX_EXPLAINED_CONTAINERS = 3
 """The maximum number of containers to explain. The others usually have the same problem."""
 _DOCTOR = "run `hivemind doctor` on that node"
 _ALERT_STEPS = {
@@ -51,7 +51,7 @@ def is_failing(container: Mapping[str, Any]) -> bool:
     word = health["status"] if isinstance(health, Mapping) else health
     if not container.get("message"):
         return False
-    return has_finding(container, *_FAULTS) or not (container["status"] == "running" and word in SERVING)
+    return has_finding(container, *_FAULTS) or not (container["status"] == "running" and word in SERVING_HEALTH)
 
 
 def has_finding(container: Mapping[str, Any], *kinds: str) -> bool:
@@ -96,15 +96,15 @@ def explain(connection: Connection, app: str) -> None:
 
 
 async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
-    """Return an explanation for each container that is not serving, up to `_MOST` of them."""
+    """Return an explanation for each container that is not serving, up to `_MAX_EXPLAINED_CONTAINERS` of them."""
     from hivemind.client import ClientError
 
     details = await client.get(f"/apps/{path_part(app)}")
     containers, argument = details["containers"], _format_app(app, details.get("namespace", client.namespace))
     texts = []
-    staying = [each for each in containers if each["status"] not in _LEAVING]
-    troubled = [each for each in staying if each.get("health") not in SERVING or is_failing(each)]
-    for container in troubled[:_MOST]:
+    staying = [each for each in containers if each["status"] not in _STOPPING_STATUSES]
+    troubled = [each for each in staying if each.get("health") not in SERVING_HEALTH or is_failing(each)]
+    for container in troubled[:_MAX_EXPLAINED_CONTAINERS]:
         try:
             reason = container["message"] or await _fetch_failed_check(client, container["id"])
             output = await _fetch_last_lines(client, container["id"]) if container["node_id"] else ""

@@ -16,15 +16,15 @@ from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.deploying.errors import DeployError
 from hivemind.deploying.submission import Submission
-from hivemind.terminal.remarks import Exit, print_remark, warn
-from hivemind.watching.changes import wait_for
+from hivemind.terminal.remarks import ExitCode, print_remark, warn
+from hivemind.watching.changes import wait_for_app_change
 from hivemind.watching.connection import OutputConnection
 from hivemind.watching.deployment_progress import undo_deployment
 from hivemind.watching.polling import Undecided
 from hivemind.watching.rollout_progress import wait_for_rollout
 from hivemind.watching.run_progress import wait_for_newest
 
-_UNATTENDED_S = 600.0
+_UNATTENDED_TIMEOUT_S = 600.0
 """How long replicas may take to start in a deploy triggered by a Git push.
 
 The cluster sets no deadline for them.
@@ -86,9 +86,11 @@ class StagedDeploy(Struct, frozen=True):
             try:
                 if deployment_id and not is_attended:
                     wait_for_rollout(self.connection, deployment_id, math.inf)
-                wait_for(self.connection, change, _UNATTENDED_S if self.timeout_s is None else self.timeout_s)
+                wait_for_app_change(
+                    self.connection, change, _UNATTENDED_TIMEOUT_S if self.timeout_s is None else self.timeout_s
+                )
             except SystemExit as ending:
-                if (isinstance(ending, Undecided) and is_attended and not failures) or ending.code != Exit.GENERAL:
+                if (isinstance(ending, Undecided) and is_attended and not failures) or ending.code != ExitCode.GENERAL:
                     raise
                 failures[name] = self._undo(name, deployment_id)
         if failures:

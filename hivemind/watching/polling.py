@@ -14,7 +14,7 @@ from hivemind.client.continuity import OUTAGE_S
 from hivemind.terminal.remarks import print_remark
 
 _MAX_PAUSE_S = 3.0
-_PAUSE_S = 0.7
+_POLL_INTERVAL_S = 0.7
 """The poll interval. It keeps a long wait under 100 requests per minute, the limit of nodes before 0.6.0."""
 
 
@@ -22,7 +22,7 @@ class Undecided(SystemExit):
     """Exits from a wait whose operation may still succeed: after a timeout, or if a user must act."""
 
 
-async def look_until(look: Callable[[], Awaitable[bool]], timeout_s: float = math.inf) -> None:
+async def poll_until(look: Callable[[], Awaitable[bool]], timeout_s: float = math.inf) -> None:
     """Call `look` until it returns True, for at most `timeout_s`.
 
     The client itself waits out outages of its own node. This function retries retryable statuses, as when another node
@@ -43,13 +43,13 @@ async def look_until(look: Callable[[], Awaitable[bool]], timeout_s: float = mat
                 if problem is None:
                     print_remark(f"waiting: {error}")
                 problem = error
-            await trio.sleep(_PAUSE_S if problem is None else max(_PAUSE_S, problem.after_s))
+            await trio.sleep(_POLL_INTERVAL_S if problem is None else max(_POLL_INTERVAL_S, problem.after_s))
     if problem is not None:
         raise problem
 
 
-async def look_on_events(client: Client, resource: str, look: Callable[[], Awaitable[bool]], timeout_s: float) -> None:
-    """Poll as `look_until` does, but call `look` only on events for `resource`, or every few seconds."""
+async def poll_on_events(client: Client, resource: str, look: Callable[[], Awaitable[bool]], timeout_s: float) -> None:
+    """Poll as `poll_until` does, but call `look` only on events for `resource`, or every few seconds."""
     event_seen = trio.Event()
 
     async def listen() -> None:
@@ -71,5 +71,5 @@ async def look_on_events(client: Client, resource: str, look: Callable[[], Await
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(listen)
-        await look_until(look_then_wait, timeout_s)
+        await poll_until(look_then_wait, timeout_s)
         nursery.cancel_scope.cancel()

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.client.address import path_part
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from hivemind.watching.connection import OutputConnection
 
 if TYPE_CHECKING:
     from hivemind.client import Client
 
-_UNDER_WAY = ("pending-install", "pending-upgrade", "pending-rollback", "uninstalling", "testing")
+_IN_PROGRESS_STATUSES = ("pending-install", "pending-upgrade", "pending-rollback", "uninstalling", "testing")
 
 
 def follow(connection: OutputConnection, name: str, *, exits: bool = True) -> dict[str, Any] | None:
@@ -30,12 +30,12 @@ def follow(connection: OutputConnection, name: str, *, exits: bool = True) -> di
         release = connection.run(lambda client: _follow(client, connection.namespace or "default", name))
     if release is not None and release["message"] and exits:
         click.echo(f"hivemind: release {name!r}: {release['message']}", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
     return release
 
 
 async def _follow(client: Client, namespace: str, name: str) -> dict[str, Any] | None:
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     known = True
 
@@ -45,9 +45,9 @@ async def _follow(client: Client, namespace: str, name: str) -> dict[str, Any] |
         page = await client.request("GET", "/helm/releases", params={"namespace": namespace, "name": name})
         rows = page.data["releases"]
         known = bool(rows)
-        return not rows or rows[0]["status"] not in _UNDER_WAY
+        return not rows or rows[0]["status"] not in _IN_PROGRESS_STATUSES
 
-    await look_until(look)
+    await poll_until(look)
     if not known:
         return None
     path = f"/helm/releases/{path_part(name)}"

@@ -11,9 +11,9 @@ from hivemind.client import ApiError, Client
 from hivemind.client.address import path_part
 from hivemind.terminal.remarks import explain_interrupt, print_remark, warn
 from hivemind.watching.connection import OutputConnection
-from hivemind.watching.polling import look_until
+from hivemind.watching.polling import poll_until
 
-PATIENCE_S = 120.0
+STEP_TIMEOUT_S = 120.0
 """The timeout for steps whose duration is independent of data size.
 
 The cluster itself reports stuck transfers.
@@ -42,7 +42,7 @@ def wait_for_replication(connection: OutputConnection, volumes: Collection[str])
 async def _wait(client: Client, volumes: Collection[str]) -> None:
     for name in volumes:
         try:
-            await look_until(_VolumeWait(client, name).look)
+            await poll_until(_VolumeWait(client, name).check_once)
         except ApiError as error:
             # Only warn: the change itself succeeded, and the user may lack permission to read volumes.
             warn(f"the replication of volume {name} could not be checked: {error}")
@@ -53,9 +53,9 @@ class _VolumeWait:
         self._client = client
         self._name = name
         self._message = ""
-        self._deadline_s = trio.current_time() + PATIENCE_S
+        self._deadline_s = trio.current_time() + STEP_TIMEOUT_S
 
-    async def look(self) -> bool:
+    async def check_once(self) -> bool:
         volume = await self._client.get(f"/volumes/{path_part(self._name)}")
         if (progress := volume.get("progress")) is None:
             if self._message:
@@ -63,12 +63,12 @@ class _VolumeWait:
             return True
         stage, message = progress["stage"], progress["message"]
         if stage in ("moving", "syncing"):
-            self._deadline_s = trio.current_time() + PATIENCE_S
+            self._deadline_s = trio.current_time() + STEP_TIMEOUT_S
         if stage == "blocked":
             warn(f"volume {self._name} is not fully protected: {message}")
             return True
         if trio.current_time() >= self._deadline_s:
-            warn(f"stopped waiting for volume {self._name} after {PATIENCE_S:g} s: it is still {message}")
+            warn(f"stopped waiting for volume {self._name} after {STEP_TIMEOUT_S:g} s: it is still {message}")
             return True
         if message != self._message:
             self._message = message

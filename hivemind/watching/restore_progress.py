@@ -9,7 +9,7 @@ from consensus.model.quantity import size_text
 from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.terminal.progress import show_bar
-from hivemind.watching.polling import look_until
+from hivemind.watching.polling import poll_until
 
 
 async def watch_restore(client: Client, started: Mapping[str, Any]) -> dict[str, Any]:
@@ -28,5 +28,5 @@ async def watch_restore(client: Client, started: Mapping[str, Any]) -> dict[str,
         return bool(row["is_final"])
 
     with show_bar(title) as bar:
-        await look_until(look)
+        await poll_until(look)
     return row

@@ -12,12 +12,12 @@ from consensus.model.remedies import suggest_correction
 from hivemind.client import Client
 from hivemind.deploying.connection import Connection
 from hivemind.terminal.progress import Bar, show_bar
-from hivemind.terminal.remarks import Exit, explain_interrupt
-from hivemind.watching.polling import Undecided, look_on_events
+from hivemind.terminal.remarks import ExitCode, explain_interrupt
+from hivemind.watching.polling import Undecided, poll_on_events
 
-_PROBLEMS = {"failed": "failed", "rolled_back": "was rolled back", "paused": "is paused"}
+_UNSUCCESSFUL_STATUSES = {"failed": "failed", "rolled_back": "was rolled back", "paused": "is paused"}
 """Maps each status that ends the wait without success to its description."""
-_FLAGS = {"promotion": "", "winner": " --variant NAME"}
+_PROMOTE_FLAGS = {"promotion": "", "winner": " --variant NAME"}
 """Maps the decision that a deployment is waiting for to the flags that `deployment promote` needs."""
 
 
@@ -30,7 +30,7 @@ def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: floa
     with explain_interrupt(f"{deployment_id} continues: {status}"), show_bar(f"{deployment_id}: starting") as progress:
         last = connection.run(lambda client: follow(client, deployment_id, timeout_s, progress))
     if last["status"] != "completed":
-        outcome = _PROBLEMS.get(last["status"], f"is not finished after {timeout_s:g} s")
+        outcome = _UNSUCCESSFUL_STATUSES.get(last["status"], f"is not finished after {timeout_s:g} s")
         subject = f"the update of {last['app_name']} ({deployment_id})" if last.get("app_name") else deployment_id
         click.echo(f"hivemind: {subject} {outcome}: {last['message']}", err=True)
         # Older nodes do not report the failed replicas.
@@ -40,11 +40,11 @@ def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: floa
             click.echo(f"Full logs: hivemind container logs {replica['container_id']}", err=True)
         if last["status"] == "rolled_back" and last.get("failed_replicas"):
             click.echo(f"Next: {suggest_correction(last['failed_replicas'][0]['message'])}", err=True)
-        raise (SystemExit if last["status"] in ("failed", "rolled_back") else Undecided)(Exit.GENERAL)
+        raise (SystemExit if last["status"] in ("failed", "rolled_back") else Undecided)(ExitCode.GENERAL)
     return str(last["message"])
 
 
-def wait_for_undo(connection: Connection, deployment_id: str, timeout_s: float) -> None:
+def wait_for_rollback(connection: Connection, deployment_id: str, timeout_s: float) -> None:
     """Wait until the deployment is rolled back."""
     with show_bar(f"{deployment_id}: rolling back") as progress:
         connection.run(lambda client: follow(client, deployment_id, timeout_s, progress))
@@ -77,10 +77,10 @@ async def follow(client: Client, deployment_id: str, timeout_s: float, progress:
         status = await client.get(f"/deployments/{deployment_id}/status")
         description = _describe_progress(status)
         awaited = status["awaits"] if "awaits" in status else read_awaited_decision(status["message"])
-        if awaited in _FLAGS:
-            description += f"; `hivemind deployment promote {deployment_id}{_FLAGS[awaited]}` continues"
+        if awaited in _PROMOTE_FLAGS:
+            description += f"; `hivemind deployment promote {deployment_id}{_PROMOTE_FLAGS[awaited]}` continues"
         progress.update(status["current_replicas"], status["target_replicas"], description, has_counts=True)
-        return status["status"] == "completed" or status["status"] in _PROBLEMS
+        return status["status"] == "completed" or status["status"] in _UNSUCCESSFUL_STATUSES
 
-    await look_on_events(client, f"deployment/{deployment_id}", look, timeout_s)
+    await poll_on_events(client, f"deployment/{deployment_id}", look, timeout_s)
     return status

@@ -11,7 +11,7 @@ from hivemind.deploying.stack_deploy import FailureCause
 from hivemind.terminal.remarks import print_remark
 from hivemind.watching.service_lines import lower_first
 
-_MOST_NAMED = 5
+_MAX_NAMED = 5
 
 
 def has_root_cause(summary: Mapping[str, Any]) -> bool:
@@ -51,8 +51,8 @@ def print_next_step(stack: str, cause: FailureCause) -> None:
 
 
 def _join(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _MOST_NAMED} more" if len(names) > _MOST_NAMED else ""
-    return ", ".join(names[:_MOST_NAMED]) + more
+    more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
+    return ", ".join(names[:_MAX_NAMED]) + more
 
 
 def group_alerts(alerts: Iterable[Mapping[str, Any]]) -> list[list[Mapping[str, Any]]]:

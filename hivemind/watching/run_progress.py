@@ -34,7 +34,7 @@ def wait_for_newest(connection: Connection, name: str, timeout_s: float) -> None
 
 def wait_for_run(connection: Connection, name: str, run_id: str, timeout_s: float = math.inf) -> None:
     """Wait for a run of the job `name`. Raises click.ClickException if it fails or exceeds `timeout_s`."""
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     async def work(client: Client) -> dict[str, Any]:
         run: dict[str, Any] = {"finished_at": None}
@@ -44,7 +44,7 @@ def wait_for_run(connection: Connection, name: str, run_id: str, timeout_s: floa
             run = await client.get(f"/jobs/{path_part(name)}/runs/{run_id}")
             return run["finished_at"] is not None
 
-        await look_until(look, timeout_s)
+        await poll_until(look, timeout_s)
         return run
 
     run = connection.run(work)

@@ -30,7 +30,7 @@ _NUMBER = re.compile(r"(\d+ of \d+)|\d+")
 _COUNTS = re.compile(r"\d+ of \d+")
 _DEADLINE = re.compile(r"(waiting up to|awaited until) \d")
 """Matches a clause that means nothing without the one before it."""
-_MOST_NAMED = 3
+_MAX_NAMED = 3
 
 
 class ServiceLines:
@@ -163,5 +163,5 @@ def _describe_other_changes(deploy: StackDeploy) -> str:
     """Return a text such as ``created volume data, updated config-file nginx.conf``."""
     others = (each for each in deploy.changes if each.kind not in _SERVICES and each.change in _DONE)
     texts = [f"{_DONE[each.change]} {each.kind} {each.name}" for each in others]
-    more = f" and {len(texts) - _MOST_NAMED} more" if len(texts) > _MOST_NAMED else ""
-    return ", ".join(texts[:_MOST_NAMED]) + more
+    more = f" and {len(texts) - _MAX_NAMED} more" if len(texts) > _MAX_NAMED else ""
+    return ", ".join(texts[:_MAX_NAMED]) + more

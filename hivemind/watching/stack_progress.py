@@ -20,7 +20,7 @@ from hivemind.deploying.errors import DeployError
 from hivemind.deploying.stack_deploy import DeployFailure, FailedReplica, StackDeploy
 from hivemind.deploying.submission import Submission
 from hivemind.deploying.watch import watch_deploy
-from hivemind.terminal.remarks import Exit, explain_interrupt, print_remark, warn
+from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_remark, warn
 from hivemind.terminal.status_lines import is_interactive
 from hivemind.watching.app_progress import describe_unserved_domains
 from hivemind.watching.connection import OutputConnection
@@ -32,15 +32,15 @@ from hivemind.watching.service_lines import lower_first, show_service_lines
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
-_MOST_URLS = 3
-_MOST_EXPLAINED = 3
+_MAX_URLS = 3
+_MAX_EXPLAINED_SERVICES = 3
 """The maximum number of services to diagnose after a timeout. The others are usually waiting for these."""
 
 
 class DeployUnsuccessful(DeployError):
     """A deploy failed, was superseded, or did not finish. The details have already been printed."""
 
-    def __init__(self, reason: str, exit_code: Exit = Exit.GENERAL) -> None:
+    def __init__(self, reason: str, exit_code: ExitCode = ExitCode.GENERAL) -> None:
         super().__init__(reason)
         self.exit_code = exit_code
 
@@ -138,7 +138,7 @@ def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] =
     if deploy.status == "superseded":
         reason = f"{subject} was {deploy.message}"
         click.echo(f"hivemind: {reason}. `hivemind stack wait {stack}` watches the newest deploy.", err=True)
-        raise DeployUnsuccessful(reason, Exit.CONFLICT)
+        raise DeployUnsuccessful(reason, ExitCode.CONFLICT)
     if (cause := deploy.cause) is not None:
         reason = "; ".join(filter(None, (cause.message, cause.details)))
         print_remark(f"hivemind: {subject} failed: {reason}")
@@ -170,7 +170,7 @@ def print_urls(connection: OutputConnection, stack: str) -> None:
     except (ApiError, ServerUnreachable) as error:
         warn(f"the URL of stack {stack} could not be read: {error}")
         return
-    for url in urls[:_MOST_URLS]:
+    for url in urls[:_MAX_URLS]:
         click.echo(url, err=True)
 
 
@@ -189,7 +189,7 @@ def _explain_timeout(connection: OutputConnection, deploy: StackDeploy) -> str:
     details = "; ".join(f"{each.name}: {lower_first(each.message)}" for each in waiting) or deploy.message
     reason = f"deploy {deploy.number} has made no progress within --timeout: {details}"
     click.echo(f"hivemind: {reason}", err=True)
-    for service in [each for each in waiting if each.kind == "app"][:_MOST_EXPLAINED]:
+    for service in [each for each in waiting if each.kind == "app"][:_MAX_EXPLAINED_SERVICES]:
         explain(connection, service.name)
     return reason
 

@@ -79,10 +79,10 @@ async def _replace_table(family: str, address: str, content: str | None) -> None
     await Nft().run_script(f"{table}\ndelete {table}\n" + ("" if content is None else f"{table} {{{content}}}\n"))
 
 
-def has_open(address: str) -> bool:
+def has_open_connections(address: str) -> bool:
     """Return whether this machine has an open TCP connection on the address, even one to a container. Blocks."""
     parsed = ipaddress.ip_address(address)
-    return _has_socket(parsed) or _has_entry(parsed)
+    return _has_socket(parsed) or _has_conntrack_entry(parsed)
 
 
 def _has_socket(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
@@ -100,17 +100,17 @@ def _has_socket(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
     return False
 
 
-def _has_entry(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+def _has_conntrack_entry(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
     header = struct.pack("!BBH", socket.AF_INET6 if address.version == 6 else socket.AF_INET, 0, 0)
     entries = (body[len(header) :] for body in dump(_NETLINK_NETFILTER, _GET_ENTRIES, header) if address.packed in body)
     return any(
-        _descend(entry, _ORIGINAL_TARGET[address.version]) == address.packed
-        and _descend(entry, _TCP_STATE) in _OPEN_ENTRY_STATES
+        _read_nested_attribute(entry, _ORIGINAL_TARGET[address.version]) == address.packed
+        and _read_nested_attribute(entry, _TCP_STATE) in _OPEN_ENTRY_STATES
         for entry in entries
     )
 
 
-def _descend(data: bytes, path: tuple[int, ...]) -> bytes:
+def _read_nested_attribute(data: bytes, path: tuple[int, ...]) -> bytes:
     """Return the value of a nested netlink attribute, or empty bytes if it is missing."""
     for wanted in path:
         data = next((value for kind, value in attributes(data) if kind & ~NESTED == wanted), b"")

@@ -26,11 +26,11 @@ log = structlog.get_logger()
 
 TAKEOVER_S = 5.0
 """How long the successor keeps its raised priority, and how long the holder waits for it."""
-LONGEST_S = 600.0
+MAX_LINGER_S = 600.0
 """The maximum time that open connections are kept on the former holder."""
 _RENEW_S = connections.LEASE_S / 4
 _POLL_S = 0.02
-_LOOK_S = 0.5
+_CONNECTION_POLL_S = 0.5
 
 
 class Handover:
@@ -96,7 +96,7 @@ class Handover:
             self.has_succeeded = True
             self.moved.set()
             on_moved()
-            with trio.move_on_after(LONGEST_S):
+            with trio.move_on_after(MAX_LINGER_S):
                 await self._keep_connections()
         finally:
             with trio.move_on_after(TAKEOVER_S, shield=True):
@@ -116,8 +116,10 @@ class Handover:
         renew_at_s = -math.inf
         while True:
             # Sleep even before the first check, since clients may not have learned of the successor yet.
-            await trio.sleep(_LOOK_S)
-            if await self._is_held() or not await trio.to_thread.run_sync(connections.has_open, self._address):
+            await trio.sleep(_CONNECTION_POLL_S)
+            if await self._is_held() or not await trio.to_thread.run_sync(
+                connections.has_open_connections, self._address
+            ):
                 return
             if trio.current_time() >= renew_at_s:
                 await self._nodes.call(self._successor, ADDRESS_FORWARD, self._make_request(take=False))

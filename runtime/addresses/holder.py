@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from consensus.model.address import FloatingAddress
 from consensus.model.node import Node, NodeStatus
-from consensus.queries.addresses import is_willing, list_candidates
+from consensus.queries.addresses import is_preferred_holder, list_candidates
 from consensus.queries.domains import has_domains
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -52,7 +52,7 @@ from runtime.peers.nodes import Nodes
 
 log = structlog.get_logger()
 
-LOOK_S = 1.0
+POLL_S = 1.0
 DAEMON_LEASE_S = 20.0
 """How long a node keeps its addresses after its daemon has crashed or frozen.
 
@@ -63,7 +63,7 @@ _PROXY_START_S = 15.0
 """How long HAProxy may take to start for the first domain. Without this grace period, the fastest node would take all
 addresses.
 """
-_MEET_AGAIN_S = 3.0
+_EXCHANGE_RETRY_S = 3.0
 _LAST_REQUESTS_S = 5.0
 
 
@@ -129,7 +129,7 @@ class AddressHolder:
         )
         nodes.serve(ADDRESS_STATUS, self._report)
         nodes.serve(ADDRESS_PROBE, _probe)
-        nodes.serve(ADDRESS_MEET, self._meet)
+        nodes.serve(ADDRESS_MEET, self._exchange_sources)
         nodes.serve(ADDRESS_FORWARD, self._forward)
 
     async def run(self) -> None:
@@ -164,10 +164,10 @@ class AddressHolder:
             self._introduced = {address: each.source for address, each in record.instances.items()}
             self._nursery = nursery
             await self._update()
-            for work in (self._introduce, self._gateways.run, self._watch_state, self._takeovers.run):
+            for work in (self._announce_sources, self._gateways.run, self._watch_state, self._takeovers.run):
                 nursery.start_soon(work)
             while self._has_work():
-                with trio.move_on_after(LOOK_S):
+                with trio.move_on_after(POLL_S):
                     await self._woken.wait()
                 self._woken = trio.Event()
                 await self._update()
@@ -185,7 +185,7 @@ class AddressHolder:
         while True:
             if self._controls.is_open:
                 self._controls.renew_lease(self._lease_s)
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
 
     def _list_rows(self) -> list[FloatingAddress]:
         """Return the floating addresses on LANs for which this node is a candidate."""
@@ -216,13 +216,13 @@ class AddressHolder:
     def _list_paths(self) -> set[tuple[str, bool]]:
         return {(each.interface, ":" in each.address) for each in self._instances.values()}
 
-    async def _introduce(self) -> None:
+    async def _announce_sources(self) -> None:
         """Send this node's VRRP source addresses to every other candidate, and again whenever they change."""
         known: dict[str, dict[str, str]] = {}
 
         async def meet(node_id: str, sources: dict[str, str]) -> None:
             try:
-                self._note(await self._nodes.call(node_id, ADDRESS_MEET, Sources(self._node_id, sources)))
+                self._record_sources(await self._nodes.call(node_id, ADDRESS_MEET, Sources(self._node_id, sources)))
             except GatewayError as error:
                 log.debug("candidate_not_met", node=node_id, reason=str(error))
             else:
@@ -238,10 +238,10 @@ class AddressHolder:
             if self._introduced != sources:
                 self._introduced = sources
                 self._wake()
-            with trio.move_on_after(_MEET_AGAIN_S):
+            with trio.move_on_after(_EXCHANGE_RETRY_S):
                 await self._sources_changed.wait()
 
-    def _note(self, sources: Sources) -> None:
+    def _record_sources(self, sources: Sources) -> None:
         """Record another node's VRRP source addresses.
 
         A source that is no longer listed is kept, since the node's link may be down only briefly.
@@ -250,8 +250,8 @@ class AddressHolder:
         kept = {address: source for address, source in known.items() if address in self._fsm.state.addresses}
         self._told[sources.node_id] = kept | sources.by_address
 
-    async def _meet(self, sources: Sources) -> Sources:
-        self._note(sources)
+    async def _exchange_sources(self, sources: Sources) -> Sources:
+        self._record_sources(sources)
         await self._update()
         return Sources(self._node_id, self._list_sources(await trio.to_thread.run_sync(kernel.read_addresses)))
 
@@ -285,13 +285,13 @@ class AddressHolder:
         self._controls.open()
         self._controls.renew_lease(self._lease_s)
         self._controls.expect_proxy(self._proxy.pid_file if self._expects_proxy() else None)
-        self._controls.set_weights({address: self._weigh(each) for address, each in instances.items()})
+        self._controls.set_weights({address: self._compute_weight(each) for address, each in instances.items()})
         # Save the record first, so that the next daemon knows every address that keepalived may have added.
         self._told = {node_id: told for node_id, told in self._told.items() if node_id in self._fsm.state.nodes}
         self._controls.save(Record(self._instances | instances, self._told))
         await self._keepalived.use(render_config(list(instances.values()), self._controls.path))
         self._instances = instances
-        self._keepalived.limit_messages()
+        self._keepalived.truncate_messages()
         await self._end_forwarding(trio.current_time())
 
     def _plan(self) -> dict[str, Instance]:
@@ -349,9 +349,9 @@ class AddressHolder:
 
     def _is_willing(self, address: str) -> bool:
         is_candidate = any(row.address == address for row in self._list_rows())
-        return is_candidate and not self._is_stopping and is_willing(self._fsm.state.nodes[self._node_id])
+        return is_candidate and not self._is_stopping and is_preferred_holder(self._fsm.state.nodes[self._node_id])
 
-    def _weigh(self, instance: Instance) -> int:
+    def _compute_weight(self, instance: Instance) -> int:
         handover = self._handovers.get(instance.address)
         if handover is not None and handover.weight is not None:
             return handover.weight
@@ -363,7 +363,9 @@ class AddressHolder:
 
     def _write_weights(self) -> None:
         if self._controls.is_open:
-            self._controls.set_weights({address: self._weigh(each) for address, each in self._instances.items()})
+            self._controls.set_weights(
+                {address: self._compute_weight(each) for address, each in self._instances.items()}
+            )
 
     def _follow_handover(self) -> None:
         self._write_weights()
@@ -386,7 +388,9 @@ class AddressHolder:
                 continue
             if find_holding(address, self._own) is not None:
                 others = self._list_others(row)
-                successors = [each.id for each in others if is_willing(each) and each.status is NodeStatus.READY]
+                successors = [
+                    each.id for each in others if is_preferred_holder(each) and each.status is NodeStatus.READY
+                ]
                 site = Site(instance.interface, instance.source)
                 self._handovers[address] = handover = Handover(self._nodes, address, site, self._follow_handover)
                 nursery.start_soon(handover.run, successors, self._proxy.end_keep_alives)

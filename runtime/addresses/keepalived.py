@@ -148,7 +148,7 @@ class Keepalived:
         for path in (*pid_files, self._parent_pid):
             path.unlink(missing_ok=True)
 
-    def limit_messages(self) -> None:
+    def truncate_messages(self) -> None:
         """Truncate keepalived's log file if it has grown too large."""
         with suppress(FileNotFoundError):
             if self._messages.stat().st_size > _MAX_MESSAGES_BYTES:

@@ -13,10 +13,10 @@ from functools import partial
 import structlog
 import trio
 
-from consensus.replica.state_machine import StateMachine, Written
+from consensus.replica.state_machine import StateMachine, WrittenRows
 from consensus.store.state import State
 from runtime.backoff import Backoff
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
@@ -48,7 +48,7 @@ class AddressChanges:
         self._changed = trio.Event()
         fsm.on_write(self._compare)
 
-    def _compare(self, _: Written | None) -> None:
+    def _compare(self, _: WrittenRows | None) -> None:
         if self._fsm.state.addresses is not self._seen:
             self._seen = self._fsm.state.addresses
             self._changed.set()
@@ -81,5 +81,5 @@ async def _keep_serving(address: str, serve: Callable[[str], Awaitable[None]]) -
             if reason != str(error):
                 reason = str(error)
                 log.warning("floating_port_not_open", address=address, reason=reason)
-            note_problem("floating_port_not_open", reason, subject=address, again_s=_MAX_PAUSE_S)
+            record_problem("floating_port_not_open", reason, subject=address, again_s=_MAX_PAUSE_S)
         await trio.sleep(backoff.next_s())

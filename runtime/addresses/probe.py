@@ -22,7 +22,7 @@ from runtime.network.packets import compute_checksum
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Subnet = ipaddress.IPv4Network | ipaddress.IPv6Network
 
-_QUESTIONS, _PAUSE_S = 3, 0.5
+_PROBE_COUNT, _PAUSE_S = 3, 0.5
 _ARP, _IPV6 = 0x0806, 0x86DD
 _ARP_PACKET = struct.Struct("!HHBBH6s4s6s4s")
 _ETHERNET, _IPV4, _ARP_REQUEST = 1, 0x0800, 1
@@ -97,7 +97,7 @@ async def probe(request: ProbeRequest) -> ProbeResult:
     if statistics is None or not statistics.isup:
         return replace(result, problem=f"cannot probe it, because {link.name} is down")
     try:
-        return replace(result, used_by=await _ask(link, address))
+        return replace(result, used_by=await _send_probes(link, address))
     except OSError as error:
         return replace(result, problem=f"cannot probe it on {link.name}: {error.strerror}")
 
@@ -112,7 +112,7 @@ def _list_problems(link: Link, subnet: Subnet | None, address: Address) -> Itera
             yield f"it is the broadcast address of {subnet}"
 
 
-async def _ask(link: Link, address: Address) -> str:
+async def _send_probes(link: Link, address: Address) -> str:
     """Send probes and return the MAC address of a machine that claims `address`, or "". Raises OSError."""
     if address.version == 4:
         protocol, to, question = _ARP, b"\xff" * _MAC_BYTES, _make_arp_probe(link.mac, address.packed)
@@ -120,7 +120,7 @@ async def _ask(link: Link, address: Address) -> str:
         protocol, to, question = _IPV6, b"\x33\x33\xff" + address.packed[13:], _make_solicitation(address.packed)
     with trio.socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as wire:
         await wire.bind((link.name, protocol))
-        for _ in range(_QUESTIONS):
+        for _ in range(_PROBE_COUNT):
             await wire.sendto(question, (link.name, protocol, 0, 0, to))
             with trio.move_on_after(_PAUSE_S):
                 while True:

@@ -12,11 +12,11 @@ import trio
 from runtime.addresses import kernel
 from runtime.addresses.controls import Controls
 from runtime.addresses.keepalived import Keepalived
-from runtime.data_mounts.memory_folder import MemoryFolder, folder_of_node
+from runtime.data_mounts.memory_folder import MemoryFolder, node_memory_folder
 
 
 def find_folder(cluster_id: str, node_id: str) -> MemoryFolder:
-    return folder_of_node(cluster_id, f"addresses-{node_id}")
+    return node_memory_folder(cluster_id, f"addresses-{node_id}")
 
 
 async def release(keepalived: Keepalived, addresses: Collection[str]) -> list[kernel.OwnAddress]:

@@ -13,7 +13,7 @@ from runtime.addresses.kernel import LOOPBACK, OwnAddress
 from runtime.addresses.probe import Link, choose_link
 from runtime.addresses.vrrp import Instance
 
-MOST_FORMER_PEERS = 16
+MAX_FORMER_PEERS = 16
 
 
 class Site(Struct, frozen=True):
@@ -80,7 +80,7 @@ def add_former_peers(peers: tuple[str, ...], site: Site, before: Instance | None
     if before is None or before.interface != site.interface:
         return peers
     former = [each for each in before.peers if each not in peers and each != site.source]
-    return (*peers, *former[:MOST_FORMER_PEERS])
+    return (*peers, *former[:MAX_FORMER_PEERS])
 
 
 def _parse(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

@@ -24,11 +24,11 @@ from runtime.peers.nodes import Nodes
 log = structlog.get_logger()
 
 _PERIOD_S = 1.0
-_MOST_SHARE = 0.02
+_MAX_CPU_SHARE = 0.02
 """The maximum share of a core to spend on reading the kernel's connections. A busy holder therefore reports less
 often.
 """
-_MOST_CONNECTIONS = 10_000
+_MAX_CONNECTIONS = 10_000
 _PAUSES_S = (0.0, 1.0, 2.0, 4.0)
 """The delay before each reset attempt. Routers learn of the new holder only a moment after it takes the address."""
 
@@ -57,9 +57,9 @@ class Takeovers:
         self._list_others = list_others
         self._is_handed_over = is_handed_over
         self._known: dict[str, list[tuple[Endpoint, Endpoint]]] = {}
-        nodes.serve(ADDRESS_CONNECTIONS, self._note)
+        nodes.serve(ADDRESS_CONNECTIONS, self._on_report)
 
-    async def _note(self, report: OpenConnections) -> None:
+    async def _on_report(self, report: OpenConnections) -> None:
         # While both nodes have the address, the connections may be this node's own by now.
         if report.address not in self._list_held():
             self._known[report.address] = report.connections
@@ -76,14 +76,16 @@ class Takeovers:
                     if (inherited := self._known.pop(address, [])) and not self._is_handed_over(address):
                         nursery.start_soon(_reset, address, inherited)
                     report, cpu_s = await trio.to_thread.run_sync(_measure_reading, address)
-                    pause_s = max(pause_s, cpu_s / _MOST_SHARE)
+                    pause_s = max(pause_s, cpu_s / _MAX_CPU_SHARE)
                     for node_id in self._list_others(address):
                         if told.get((address, node_id)) != report:
                             told[address, node_id] = report
-                            nursery.start_soon(self._tell, node_id, report, told)
+                            nursery.start_soon(self._send_report, node_id, report, told)
                 await trio.sleep(pause_s)
 
-    async def _tell(self, node_id: str, report: OpenConnections, told: dict[tuple[str, str], OpenConnections]) -> None:
+    async def _send_report(
+        self, node_id: str, report: OpenConnections, told: dict[tuple[str, str], OpenConnections]
+    ) -> None:
         try:
             await self._nodes.call(node_id, ADDRESS_CONNECTIONS, report)
         except GatewayError as error:
@@ -109,7 +111,7 @@ def _read_connections(address: str) -> OpenConnections:
         log.debug("connections_not_read", address=address, reason=str(error))
         flows = []
     pairs = sorted((flow.client, flow.server) for flow in flows if flow.server[0] == str(parsed))
-    return OpenConnections(address, pairs[:_MOST_CONNECTIONS])
+    return OpenConnections(address, pairs[:_MAX_CONNECTIONS])
 
 
 async def _reset(address: str, connections: list[tuple[Endpoint, Endpoint]]) -> None:

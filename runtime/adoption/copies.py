@@ -95,10 +95,10 @@ class ProjectCopy:
         self._steps += 1
         if self._steps >= _STEPS_PER_CHECK or self.tree.copied_bytes >= self._checked_bytes + _BYTES_PER_CHECK:
             self._steps, self._checked_bytes = 0, self.tree.copied_bytes
-            require_room([(self, 0)])
+            require_disk_space([(self, 0)])
 
 
-def require_room(needs: Sequence[tuple[ProjectCopy, int]]) -> None:
+def require_disk_space(needs: Sequence[tuple[ProjectCopy, int]]) -> None:
     """Raise ENOSPC if adding the given number of bytes to each copy would fill a disk.
 
     Copies in the storage pool are skipped, because the pool has its own check.

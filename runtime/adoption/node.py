@@ -31,16 +31,16 @@ from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.outcomes import Refusal
 from consensus.queries.adoptions import is_abandoned, list_adopting_deploys, may_restart_project
 from consensus.queries.restores import find_volume_key
-from consensus.replica.attempts import RETRY_S, insist, try_command
+from consensus.replica.attempts import RETRY_S, retry_until_committed, try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.adoption.containers import restore_project, stop_project
-from runtime.adoption.copies import ProjectCopy, require_room
+from runtime.adoption.copies import ProjectCopy, require_disk_space
 from runtime.adoption.journals import advise_database_move, find_unmounted_journal
 from runtime.adoption.survey import ProjectContainer, list_containers
 from runtime.engine.base import Engine, PullPolicy
 from runtime.engine.errors import EngineError, EngineUnavailable
-from runtime.supervision.containment import contain, explain
+from runtime.supervision.containment import explain, report_error
 from runtime.supervision.workers import Work, Workers
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 from runtime.volumes.data import VolumeData
@@ -115,11 +115,13 @@ class NodeAdoptions:
             # The state of the earlier passes is lost, and the site must not stay down while all files are compared
             # again. The previous daemon may still get the volumes bound, so only the cluster can allow the project to
             # restart.
-            await insist(self._proposer, AbortAdoption(deploy, f"the daemon of node {self._node_id} was restarted"))
+            await retry_until_committed(
+                self._proposer, AbortAdoption(deploy, f"the daemon of node {self._node_id} was restarted")
+            )
             return
         stopped: list[AdoptedContainer] = []
         if not (reason := await self._try_to_copy(row, row.adoption, stopped)):
-            await insist(self._proposer, BindAdoptedVolumes(deploy))
+            await retry_until_committed(self._proposer, BindAdoptedVolumes(deploy))
             await self._watch_project(row, row.adoption)
             return
         log.warning("adoption_failed", stack=row.stack, reason=reason)
@@ -127,9 +129,11 @@ class NodeAdoptions:
         if stopped:
             # The stack cannot start without our report, so the project can be restored without waiting for the log,
             # whose disk may be full.
-            await insist(self._proposer, Batch([abort, RevertAdoption(deploy, await self._restore(stopped))]))
+            await retry_until_committed(
+                self._proposer, Batch([abort, RevertAdoption(deploy, await self._restore(stopped))])
+            )
         else:
-            await insist(self._proposer, abort)
+            await retry_until_committed(self._proposer, abort)
 
     async def _watch_project(self, row: StackDeploy, adoption: Adoption) -> None:
         """Roll the deploy back if the project is restarted before the switch, since the copies would lack its writes.
@@ -180,7 +184,7 @@ class NodeAdoptions:
         except OSError as error:
             return f"the data cannot be copied: {error if error.filename else error.strerror or error}"
         except Exception as error:
-            contain(f"adoption of project {row.stack}", error)
+            report_error(f"adoption of project {row.stack}", error)
             return explain(error)
         return ""
 
@@ -197,9 +201,9 @@ class NodeAdoptions:
 
     async def _copy_while_running(self, row: StackDeploy, copies: Sequence[ProjectCopy]) -> None:
         needs = [(copy, await trio.to_thread.run_sync(copy.measure, abandon_on_cancel=True)) for copy in copies]
-        await trio.to_thread.run_sync(require_room, needs)
+        await trio.to_thread.run_sync(require_disk_space, needs)
         if pooled_bytes := sum(size for copy, size in needs if is_pooled(copy.volume.engine_name)):
-            await self._pool.make_room(pooled_bytes)
+            await self._pool.ensure_free_space(pooled_bytes)
         total_bytes = sum(size for _, size in needs)
 
         async def report_progress() -> None:
@@ -230,7 +234,9 @@ class NodeAdoptions:
             replace(each.as_adopted(), is_running=each.is_running or each.engine_id in planned)
             for each in await self._list_planned(row, adoption)
         )
-        if isinstance(outcome := await insist(self._proposer, StopAdoptedProject(row.id, containers)), Refusal):
+        if isinstance(
+            outcome := await retry_until_committed(self._proposer, StopAdoptedProject(row.id, containers)), Refusal
+        ):
             raise _Failed(outcome.message)
         return containers
 
@@ -267,7 +273,9 @@ class NodeAdoptions:
         if row is None or row.adoption is None:
             return
         await self._fsm.watch.wait_until(lambda: may_restart_project(self._fsm.state, row.stack, self._node_id))
-        await insist(self._proposer, RevertAdoption(deploy, await self._restore(row.adoption.containers)))
+        await retry_until_committed(
+            self._proposer, RevertAdoption(deploy, await self._restore(row.adoption.containers))
+        )
 
     async def _restore(self, containers: Sequence[AdoptedContainer]) -> str:
         while True:

@@ -18,7 +18,7 @@ from consensus.model.mounts import BindMount
 from consensus.model.namespace import short
 from consensus.model.volume import COMPOSE_NAME_LABEL
 from consensus.queries.adoptions import map_adopted_projects
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.host_path_backups import map_mounted
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
@@ -81,7 +81,7 @@ def advise_removal(stack: str, containers: Sequence[ProjectContainer], shared: S
     )
 
 
-class ReturnWatch:
+class ProjectRestartWatch:
     """Polls the projects that were adopted on this node, and raises or resolves their alerts.
 
     `caught_up` returns once the local state has caught up with the leader.
@@ -123,7 +123,9 @@ class ReturnWatch:
                     log.debug("project_not_listed", stack=stack, reason=str(error))
         del state
         for stack, problem in problems.items():
-            await try_commands(self._proposer, list(match_alert(self._fsm.state, _KIND, stack, problem, clock.now_s())))
+            await try_commands(
+                self._proposer, list(reconcile_alert(self._fsm.state, _KIND, stack, problem, clock.now_s()))
+            )
 
     async def _find_problem(self, stack: str, project: AdoptedProject) -> Problem | None:
         found = await list_containers(self._engine, project.name)

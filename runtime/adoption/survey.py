@@ -201,7 +201,7 @@ async def describe_port_holder(engine: Engine, port: PublishedPort) -> str:
     return ""
 
 
-class ProjectSurveyor:
+class ProjectInspector:
     """Serves the RPCs that find and inventory compose projects on this node.
 
     `is_local` is whether the container engine runs on this machine.

@@ -129,7 +129,10 @@ class ImageSaver:
         async with self._one_at_a_time:
             folder = await BlobFolder.open(deps.repositories.open())
             try:
-                async with deps.engine.export_image(found.image_id) as pieces, aclosing(_watch(pieces)) as archive:
+                async with (
+                    deps.engine.export_image(found.image_id) as pieces,
+                    aclosing(_fail_on_stall(pieces)) as archive,
+                ):
                     blobs = await store_archive(folder, archive)
             except LayersMissing as error:
                 try:
@@ -263,7 +266,7 @@ class ImageLoader:
             raise failures[0]
 
 
-async def _watch(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _fail_on_stall(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
     """Pass the chunks through, raising trio.TooSlowError if the stream stalls."""
     while True:
         with trio.fail_after(_STALL_S):

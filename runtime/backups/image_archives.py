@@ -26,8 +26,8 @@ from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.names import name_blob
 from runtime.registry.manifests import MAX_BYTES
 from runtime.tar_headers import BoundedMember
-from runtime.volumes.archive import PIECE_BYTES, ArchiveError, Peekable, translate_archive_errors
-from runtime.volumes.thread_streams import ThreadReader, in_turn
+from runtime.volumes.archive import CHUNK_BYTES, ArchiveError, PeekableReader, translate_archive_errors
+from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 MANIFEST = "manifest.json"
 _GZIP, _ZSTD = b"\x1f\x8b\x08", b"\x28\xb5\x2f\xfd"
@@ -101,7 +101,7 @@ async def store_layer(folder: BlobFolder, layer: IO[bytes]) -> tuple[str, int]:
     Raises the same errors as `store_archive`.
     """
     with translate_archive_errors():
-        async with aclosing(in_turn(_decompress(layer))) as pieces:
+        async with aclosing(iterate_in_thread(_decompress(layer))) as pieces:
             return await folder.write(pieces)
 
 
@@ -115,7 +115,7 @@ def _find_config(documents: dict[str, bytes]) -> bytes | None:
 
 def _read_members(source: IO[bytes]) -> Iterator[tuple[str, bytes | IO[bytes]]]:
     """Yield each file in the archive by name: metadata documents as bytes, and layers as streams."""
-    with tarfile.open(fileobj=source, mode="r|", bufsize=PIECE_BYTES, tarinfo=BoundedMember) as tar:
+    with tarfile.open(fileobj=source, mode="r|", bufsize=CHUNK_BYTES, tarinfo=BoundedMember) as tar:
         for member in tar:
             if not member.isfile() or (file := tar.extractfile(member)) is None:
                 continue
@@ -126,19 +126,19 @@ def _read_members(source: IO[bytes]) -> Iterator[tuple[str, bytes | IO[bytes]]]:
                 # Tar headers contain zero bytes, and text does not.
                 is_layer = data.startswith((_GZIP, _ZSTD)) or b"\0" in data or member.name.endswith("/layer.tar")
                 yield member.name, io.BytesIO(data) if is_layer else data
-    while source.read(PIECE_BYTES):
+    while source.read(CHUNK_BYTES):
         continue
 
 
 def _decompress(layer: IO[bytes]) -> Iterator[bytes]:
-    ahead = Peekable(layer)
+    ahead = PeekableReader(layer)
     start, plain = ahead.peek(4), cast(BinaryIO, ahead)
     if start.startswith(_GZIP):
         plain = cast(BinaryIO, gzip.GzipFile(fileobj=plain, mode="rb"))
     elif start.startswith(_ZSTD):
         # The format zstd:chunked has a frame for each file.
         plain = zstandard.ZstdDecompressor().stream_reader(plain, read_across_frames=True, closefd=False)
-    yield from iter(partial(plain.read, PIECE_BYTES), b"")
+    yield from iter(partial(plain.read, CHUNK_BYTES), b"")
 
 
 async def build_archive(blobs: ImageBlobs, image: SavedImage) -> AsyncGenerator[bytes, None]:

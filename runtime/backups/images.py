@@ -13,7 +13,7 @@ import trio
 
 from consensus.commands import Holders, ReportImageHolders
 from consensus.model.cluster_image import ImageVersion
-from consensus.replica.attempts import insist
+from consensus.replica.attempts import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
@@ -86,7 +86,7 @@ async def reload_images(
             log.warning("image_not_restored", image=key, digest=version.digest, reason=str(error))
             is_complete = False
         else:
-            await insist(proposer, ReportImageHolders([Holders(key, version.digest, [node_id])]))
+            await retry_until_committed(proposer, ReportImageHolders([Holders(key, version.digest, [node_id])]))
     return is_complete
 
 

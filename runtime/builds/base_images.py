@@ -170,7 +170,7 @@ def _parse_stages(dockerfile: str, args: Mapping[str, str | None]) -> list[_Stag
     return stages
 
 
-def find_obstacle(dockerfile: str, args: Mapping[str, str | None]) -> str:
+def explain_forbidden_dockerfile(dockerfile: str, args: Mapping[str, str | None]) -> str:
     """Return why a user who is limited to some namespaces may not build the Dockerfile, or "" if they may.
 
     A custom frontend could use every image on the node. URLs in ADD are refused because the engine fetches them from

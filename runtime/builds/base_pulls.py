@@ -12,7 +12,7 @@ from consensus.model.architecture import architecture, parse_architecture
 from consensus.model.cluster_image import tagged
 from consensus.model.image import digest_in
 from runtime.engine.base import EngineInfo, ImageRef
-from runtime.engine.docker.builds import BuildFailed, DockerBuilds, Show
+from runtime.engine.docker.builds import BuildFailed, DockerBuilds, LogCallback
 from runtime.engine.errors import EngineError, ForeignImage, LoginUnavailable
 from runtime.engine.image_build import BuildRequest
 from runtime.engine.registry_login import RegistryLogins
@@ -46,7 +46,7 @@ class BasePulls:
         pulls: ImagePulls,
         logins: RegistryLogins,
         request: BuildRequest,
-        show: Show,
+        show: LogCallback,
     ) -> None:
         self._engine = engine
         self._info = info

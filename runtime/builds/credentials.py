@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from runtime.engine.image_build import BuildCredentials
 
-_SHORTEST_HIDDEN = 4
+_MIN_MASKED_LENGTH = 4
 _RESERVED_DOMAIN = ".hivemind-build.invalid"
 
 
@@ -21,7 +21,7 @@ class LogMask:
         texts = (*(value.decode(errors="replace") for value in credentials.secrets.values()), *others)
         lines = {line.strip() for text in texts for line in text.splitlines()}
         # Replace the longest first, since one may be part of another.
-        self._hidden = sorted((line for line in lines if len(line) >= _SHORTEST_HIDDEN), key=len, reverse=True)
+        self._hidden = sorted((line for line in lines if len(line) >= _MIN_MASKED_LENGTH), key=len, reverse=True)
 
     def apply(self, text: str) -> str:
         for value in self._hidden:

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from consensus.log.features import SUBMITTED_BUILDS
 from consensus.model.cluster_image import tagged
 from consensus.store.state import State
-from runtime.builds.base_images import base_images, find_base_platforms, find_obstacle
+from runtime.builds.base_images import base_images, explain_forbidden_dockerfile, find_base_platforms
 from runtime.builds.node import NodeBuilder
-from runtime.builds.places import choose_platform, place
+from runtime.builds.places import choose_build_node, choose_platform
 from runtime.builds.staging import staged
 from runtime.builds.stream import BUILD, SUBMIT
 from runtime.container_access import EngineRefusal
@@ -56,7 +56,7 @@ class BuildGateway:
         state, options = self._state(), request.options
         if options.platforms:
             options = replace(options, platform=choose_platform(state, options.platforms), platforms=[])
-        node_id = place(
+        node_id = choose_build_node(
             state,
             request.namespace,
             self._nodes.node_id,
@@ -81,7 +81,7 @@ class BuildGateway:
         options = request.options
         async with staged(self._blobs, context) as pieces:
             text = await pieces.text(request.options.dockerfile)
-            if request.confined and (obstacle := find_obstacle(text, request.options.args)):
+            if request.confined and (obstacle := explain_forbidden_dockerfile(text, request.options.args)):
                 raise EngineRefusal(f"{request.options.dockerfile}: {obstacle}")
             named = set(map(tagged, options.contexts))
             bases = [image for image in base_images(text, options.args) if tagged(image) not in named]

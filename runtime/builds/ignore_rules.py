@@ -48,30 +48,30 @@ class IgnoreRules:
 
     def ignores(self, path: str) -> bool:
         """Return whether `path` is excluded. An excluded directory is still sent if anything below it is included."""
-        return self._judge(path, self._judge_folder(path.rpartition("/")[0])).is_ignored
+        return self._evaluate(path, self._evaluate_folder(path.rpartition("/")[0])).is_ignored
 
     def skips(self, folder: str) -> bool:
         """Return whether everything in `folder` is excluded, so that it need not be read."""
-        return self._judge_folder(folder).is_skipped
+        return self._evaluate_folder(folder).is_skipped
 
     def has_exception_in(self, folder: str) -> bool:
         """Return whether a ``!`` exception literally names `folder` or a path below it."""
         return any(each.startswith(f"{folder}/") for each in self._exceptions)
 
-    def _judge_folder(self, folder: str) -> _Verdict:
+    def _evaluate_folder(self, folder: str) -> _Verdict:
         missing = []
         while folder not in self._folders:
             missing.append(folder)
             folder = folder.rpartition("/")[0]
         verdict = self._folders[folder]
         for path in reversed(missing):
-            verdict = self._judge(path, verdict)
+            verdict = self._evaluate(path, verdict)
             if verdict.is_ignored and not self._has_wild_exception and not self.has_exception_in(path):
                 verdict = _Verdict(is_ignored=True, is_skipped=True)
             self._folders[path] = verdict
         return verdict
 
-    def _judge(self, path: str, parent: _Verdict) -> _Verdict:
+    def _evaluate(self, path: str, parent: _Verdict) -> _Verdict:
         if parent.is_skipped:
             return parent
         is_ignored, applied = False, []

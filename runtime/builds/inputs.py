@@ -10,14 +10,14 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import trio
 
 from runtime.builds.base_images import add_to_stages, list_context_sources, replace_images
-from runtime.builds.staging import Staged
+from runtime.builds.staging import StagedContext
 from runtime.engine.docker.build_session import SessionInputs
 from runtime.engine.docker.builds import BuildFailed, DockerBuilds
 from runtime.engine.docker.context_files import ContextFiles, encode_path
 from runtime.engine.docker.ssh_agent import PrivateKey, load_key
 from runtime.engine.errors import ImageNotFound
 from runtime.engine.image_build import BuildOptions, BuildRequest
-from runtime.registry.paths import name_at
+from runtime.registry.paths import to_engine_name
 
 _COPY_ALL = b"FROM scratch\nCOPY . /\n"
 
@@ -26,7 +26,7 @@ BuildImage = Callable[[SessionInputs, BuildOptions, str], Awaitable[object]]
 
 @asynccontextmanager
 async def open_inputs(
-    engine: DockerBuilds, request: BuildRequest, context: Staged, registry: str, build_image: BuildImage
+    engine: DockerBuilds, request: BuildRequest, context: StagedContext, registry: str, build_image: BuildImage
 ) -> AsyncIterator[SessionInputs | None]:
     """Yield the session inputs, or None if the engine must unpack the context archive itself.
 
@@ -44,7 +44,7 @@ async def open_inputs(
     images = {}
     async with AsyncExitStack() as cleanup:
         for number, (name, files) in enumerate(zip(options.contexts, trees[1:], strict=True)):
-            images[name] = name_at(registry, request.namespace, f"hivemind-context:{number}")
+            images[name] = to_engine_name(registry, request.namespace, f"hivemind-context:{number}")
             sources = ["." if "$" in source else source for source in list_context_sources(text, name)]
             inputs = SessionInputs(
                 context=await trio.to_thread.run_sync(files.select, sources),
@@ -78,7 +78,7 @@ def _check_uploadable(request: BuildRequest, *, has_buildkit: bool) -> None:
 
 def _make_cache_key(request: BuildRequest, context: str = "") -> str:
     """Return the cache key for a build's context. The image's tag is omitted, as it may change with each commit."""
-    repository = name_at("", request.namespace, request.images[0]).rpartition(":")[0]
+    repository = to_engine_name("", request.namespace, request.images[0]).rpartition(":")[0]
     return hashlib.sha256(f"{repository} {context}".encode()).hexdigest()
 
 

@@ -15,7 +15,7 @@ from runtime.builds.base_images import NO_URLS, fetches_url, find_loaded_image, 
 from runtime.builds.base_pulls import BasePulls
 from runtime.builds.credentials import LogMask, scope_hosts
 from runtime.builds.inputs import open_inputs
-from runtime.builds.staging import Staged, staged
+from runtime.builds.staging import StagedContext, staged
 from runtime.container_access import GatewayError
 from runtime.engine.docker.build_session import SessionInputs
 from runtime.engine.docker.builds import BuildFailed, DockerBuilds
@@ -25,13 +25,13 @@ from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest
 from runtime.engine.registry_login import RegistryLogins
 from runtime.node.conditions import NodeConditions
 from runtime.registry.content import Content, ImageRefused
-from runtime.registry.door import Door
-from runtime.registry.paths import image_at, name_at
-from runtime.tasks.image_pulls import ImageKeeper, ImagePulls, ImageRequest
+from runtime.registry.door import RegistryListener
+from runtime.registry.paths import parse_repository_path, to_engine_name
+from runtime.tasks.image_pulls import ImagePulls, ImageRequest, ImageRetention
 
 log = structlog.get_logger()
 
-MOST_S = 4 * 3600.0
+MAX_BUILD_S = 4 * 3600.0
 """The time limit for a build. A hung build must end, because other builds are waiting for it."""
 
 _REGISTRY_WINS = (
@@ -53,15 +53,15 @@ class NodeBuilder:
         self,
         node_id: str,
         engine: DockerBuilds | None,
-        door: Door,
+        door: RegistryListener,
         content: Content,
-        keeper: ImageKeeper,
+        keeper: ImageRetention,
         pulls: ImagePulls,
         logins: RegistryLogins,
         conditions: NodeConditions,
         limits: Callable[[str], StepLimits],
         *,
-        most_s: float = MOST_S,
+        most_s: float = MAX_BUILD_S,
         on_built: Callable[[], None] = lambda: None,
     ) -> None:
         self._node_id = node_id
@@ -97,7 +97,7 @@ class NodeBuilder:
 
         async with self._turn:
             try:
-                end = await self._end(self._engine, request, context, emit_masked)
+                end = await self._build_with_limits(self._engine, request, context, emit_masked)
             finally:
                 self._on_built()
         end = replace(end, error=mask.apply(end.error))
@@ -105,7 +105,7 @@ class NodeBuilder:
             log.info("build_failed", images=request.images, namespace=request.namespace, reason=end.error)
         await emit(end)
 
-    async def _end(
+    async def _build_with_limits(
         self, engine: DockerBuilds, request: BuildRequest, context: AsyncIterator[bytes], emit: Emit
     ) -> BuildEvent:
         """Run the build, and return its final event. The build is cancelled if it takes too long or fills a disk."""
@@ -132,7 +132,7 @@ class NodeBuilder:
         return end
 
     async def _build(
-        self, engine: DockerBuilds, request: BuildRequest, context: Staged, limits: StepLimits, emit: Emit
+        self, engine: DockerBuilds, request: BuildRequest, context: StagedContext, limits: StepLimits, emit: Emit
     ) -> str:
         async def show(line: str) -> None:
             await emit(BuildEvent(log=line))
@@ -144,9 +144,9 @@ class NodeBuilder:
         info = await engine.info()
         if not info.limits_memory:
             await show("the steps have no memory limit: this node's engine has no memory controller")
-        names = [name_at(self._door.address, request.namespace, image) for image in request.images]
+        names = [to_engine_name(self._door.address, request.namespace, image) for image in request.images]
         # This comes before the checks, which must see the same images that the build will get.
-        await self._pulls.lent_names.take_back()
+        await self._pulls.lent_names.restore_tags()
         bases = await BasePulls(engine, info, self._pulls, self._logins, request, show).pull()
         # If it were stored in the image, the fingerprint would give every edit of the context a new digest, and so
         # restart containers.
@@ -199,7 +199,7 @@ class NodeBuilder:
         # From now on, the engine's copy can be pulled again from the cluster's registry.
         pulled = replace(await engine.image(names[0]), pulled=True)
         for name in names:
-            await self._keeper.note_pull(pulled, request.namespace, name, login=True)
+            await self._keeper.record_pull(pulled, request.namespace, name, login=True)
         return digest_in(self._pulls.name_on_engine(request.images[0], request.namespace))
 
     async def _check_image(self, engine: DockerBuilds, image: str, namespace: str) -> None:
@@ -207,7 +207,7 @@ class NodeBuilder:
         it.
         """
         if image.startswith(f"{self._door.address}/"):
-            found = image_at(image.removeprefix(f"{self._door.address}/"))
+            found = parse_repository_path(image.removeprefix(f"{self._door.address}/"))
             if found is None or found[0] != namespace:
                 raise BuildFailed(f"no access to {image}: it belongs to another namespace")
             return

@@ -15,7 +15,7 @@ from runtime.container_access import GatewayError
 _BUILDERS = ("docker", "podman")
 
 
-def place(
+def choose_build_node(
     state: State,
     namespace: str,
     own_id: str,

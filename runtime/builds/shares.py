@@ -7,19 +7,19 @@ from consensus.store.state import State
 from consensus.store.tenancy import find_limited_tenant
 from runtime.engine.docker.step_cgroups import StepLimits
 
-LEAST = StepLimits(cpu_cores=0.1, memory_bytes=128 * 1024**2)
+MIN_LIMITS = StepLimits(cpu_cores=0.1, memory_bytes=128 * 1024**2)
 """The minimum limits. Smaller ones would kill every command immediately, and Docker treats 0 as unlimited."""
 
 
-def share(state: State, namespace: str, most: StepLimits) -> StepLimits:
+def compute_step_limits(state: State, namespace: str, most: StepLimits) -> StepLimits:
     """Return the limits for a step in `namespace`: its tenant's quotas, capped at `most`."""
     tenant = find_limited_tenant(state, namespace)
     if tenant is None:
         return most
     cpu_cores, memory = tenant.resource_quotas.cpu_limit, tenant.resource_quotas.memory_limit
     return StepLimits(
-        cpu_cores=most.cpu_cores if cpu_cores is None else min(most.cpu_cores, max(LEAST.cpu_cores, cpu_cores)),
+        cpu_cores=most.cpu_cores if cpu_cores is None else min(most.cpu_cores, max(MIN_LIMITS.cpu_cores, cpu_cores)),
         memory_bytes=most.memory_bytes
         if memory is None
-        else min(most.memory_bytes, max(LEAST.memory_bytes, memory_bytes(memory))),
+        else min(most.memory_bytes, max(MIN_LIMITS.memory_bytes, memory_bytes(memory))),
     )

@@ -26,11 +26,11 @@ from runtime.registry.incoming import write_all
 from runtime.registry.reading import LocalFile
 from runtime.tar_headers import BoundedMember
 
-_LARGEST_TEXT = 1 << 20
+_MAX_TEXT_BYTES = 1 << 20
 _UNREADABLE = (tarfile.TarError, EOFError, KeyError, zlib.error, lzma.LZMAError, RecursionError)
 
 
-class Staged(AsyncIterator[bytes]):
+class StagedContext(AsyncIterator[bytes]):
     """Iterates over the chunks of a temporary file that holds a build context's archive and its named contexts.
 
     Call the other methods before reading the first chunk.
@@ -71,8 +71,8 @@ class Staged(AsyncIterator[bytes]):
     def _text(self, name: str) -> str:
         try:
             entry = _find(self._first, name)
-            file = None if entry is None or entry.size > _LARGEST_TEXT else self._first.extractfile(entry)
-            return "" if file is None else file.read(_LARGEST_TEXT).decode(errors="surrogateescape")
+            file = None if entry is None or entry.size > _MAX_TEXT_BYTES else self._first.extractfile(entry)
+            return "" if file is None else file.read(_MAX_TEXT_BYTES).decode(errors="surrogateescape")
         except _UNREADABLE:
             return ""  # The builder will report what is wrong with the archive.
 
@@ -111,12 +111,12 @@ def _find(tar: tarfile.TarFile, name: str) -> tarfile.TarInfo | None:
 
 
 @asynccontextmanager
-async def staged(blobs: Blobs, pieces: AsyncIterator[bytes]) -> AsyncIterator[Staged]:
-    """Write all chunks to a temporary file, and yield it as a `Staged`.
+async def staged(blobs: Blobs, pieces: AsyncIterator[bytes]) -> AsyncIterator[StagedContext]:
+    """Write all chunks to a temporary file, and yield it as a `StagedContext`.
 
     Raises GatewayError if the disk is full, and any error from `pieces`.
     """
-    if isinstance(pieces, Staged):
+    if isinstance(pieces, StagedContext):
         yield pieces
         return
     try:
@@ -124,7 +124,7 @@ async def staged(blobs: Blobs, pieces: AsyncIterator[bytes]) -> AsyncIterator[St
         try:
             await write_all(upload, pieces)
             with upload.reader() as file:
-                yield Staged(file)
+                yield StagedContext(file)
         finally:
             await upload.discard()
     except (BlobError, OSError) as error:

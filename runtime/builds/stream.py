@@ -16,7 +16,7 @@ from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame
 from runtime.peers.nodes import Nodes, StreamingService
-from runtime.peers.pieces import ReceivedPieces, next_piece, send_pieces
+from runtime.peers.pieces import ReceivedChunks, next_chunk, send_chunks
 from runtime.peers.responses import GATEWAY_ERRORS, Response
 from runtime.waiting import wait_first
 
@@ -42,7 +42,7 @@ async def _build_remotely(
 async def _send_context(stream: PeerStream, context: AsyncIterator[bytes]) -> None:
     # If the node closes the stream, its last event says why.
     with suppress(PeerError):
-        await send_pieces(stream, context)
+        await send_chunks(stream, context)
 
 
 async def _respond(build: _Build, peer: str, body: Any, stream: PeerStream) -> None:
@@ -77,7 +77,7 @@ class _Context(AsyncIterator[bytes]):
 
     async def __anext__(self) -> bytes:
         try:
-            return await next_piece(self._frames)
+            return await next_chunk(self._frames)
         except StopAsyncIteration:
             self.ended.set()
             raise
@@ -97,7 +97,7 @@ async def _submit_remotely(
 
 async def _respond_to_submission(submit: _Submit, peer: str, body: Any, stream: PeerStream) -> None:
     """Handle a submitted build: send an empty Response or an error once the context has arrived, then the events."""
-    context = ReceivedPieces(peer, FrameReader(stream), GATEWAY_ERRORS, GatewayError)
+    context = ReceivedChunks(peer, FrameReader(stream), GATEWAY_ERRORS, GatewayError)
 
     async def send_events(events: AsyncIterator[BuildEvent]) -> None:
         with suppress(PeerError):

@@ -21,12 +21,12 @@ from consensus.store.state import State
 from runtime import labels
 from runtime.data_mounts import files
 from runtime.data_mounts.memory_folder import MemoryFolder
-from runtime.data_mounts.plan import NOTHING, DataFile, DataVersion, Delivered, data_plan
+from runtime.data_mounts.plan import NOTHING_DELIVERED, DataFile, DataVersion, DeliveredData, data_plan
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec
 from runtime.engine.process.command import user_ids
-from runtime.supervision.containment import contain
-from runtime.supervision.problems import note_problem
+from runtime.supervision.containment import report_error
+from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
 
@@ -46,7 +46,7 @@ def _name(settings: ContainerSettings) -> str:
 
 
 def _id(task_id: str, name: str) -> str:
-    return task_id if name == _MAIN else labels.beside(task_id, name)
+    return task_id if name == _MAIN else labels.side_container_id(task_id, name)
 
 
 class DataUnavailable(InvalidSpec):
@@ -87,7 +87,7 @@ class DataDelivery:
         self._signals: dict[tuple[str, str], None] = {}
         self._lent: set[str] = set()
 
-    async def provide(self, task_id: str, settings: ContainerSettings) -> Delivered:
+    async def provide(self, task_id: str, settings: ContainerSettings) -> DeliveredData:
         """Write the secret and config files of one container, before it is created or started.
 
         `settings` is the app's spec for the main container, or the spec of an init container or sidecar.
@@ -96,19 +96,19 @@ class DataDelivery:
             DataUnavailable: a value does not exist, or this node cannot deliver it.
         """
         if not settings.has_data_mounts:
-            return NOTHING
+            return NOTHING_DELIVERED
         settings = self._latest(task_id, settings)
         await self._write(task_id, settings)
         folder = self._path(task_id, settings)
         plan = data_plan(settings, folder)
-        return Delivered(
+        return DeliveredData(
             mounts=plan.mounts,
             env_file=str(folder / files.VARIABLES) if plan.variables else "",
             has_references=any(name.startswith(secret_references.PREFIX) for name in plan.variables),
         )
 
     @asynccontextmanager
-    async def lend(self, key: str, settings: ContainerSettings) -> AsyncIterator[Delivered]:
+    async def lend(self, key: str, settings: ContainerSettings) -> AsyncIterator[DeliveredData]:
         """Like `provide`, for a container that belongs to no task. Its files are removed after the block."""
         self._lent.add(key)
         try:
@@ -175,7 +175,8 @@ class DataDelivery:
     ) -> None:
         """Update files when a task gets new versions, and remove the files of ended tasks. Runs until cancelled.
 
-        `container` returns the last known state of a container, given its id as described in `labels.beside`.
+        `container` returns the last known state of a container, given its id as described in
+        `labels.side_container_id`.
         """
         await caught_up()
         if self._folder.path.exists():
@@ -187,13 +188,13 @@ class DataDelivery:
                 try:
                     left |= await self._update(task_id, node_id, self._fsm.state, container)
                 except Exception as error:
-                    contain(f"container {task_id}", error)
+                    report_error(f"container {task_id}", error)
                     left = True
             with trio.move_on_after(_RETRY_S if left or self._signals else float("inf")):
-                await watch.wait_until(partial(self._may_have_news, index))
+                await watch.wait_until(partial(self._may_have_updates, index))
                 await trio.sleep(_BATCH_S)
 
-    def _may_have_news(self, index: int) -> bool:
+    def _may_have_updates(self, index: int) -> bool:
         return bool(self._tasks) and self._fsm.watch.index > index
 
     async def _update(
@@ -233,7 +234,7 @@ class DataDelivery:
                 self._retry_at_s[task_id] = trio.current_time() + _RETRY_S
                 if is_new:
                     log.warning("data_not_renewed", task=task_id, reason=str(error))
-                note_problem("data_not_renewed", str(error), subject=spec.name, again_s=_RETRY_S)
+                record_problem("data_not_renewed", str(error), subject=spec.name, again_s=_RETRY_S)
                 continue
             container_id = _id(task_id, _name(settings))
             self._signals.update(((container_id, file.signal), None) for file in changed if file.signal)

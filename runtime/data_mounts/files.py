@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from runtime.data_mounts.plan import DataFile, DataPlan, DataVersion, inside
+from runtime.data_mounts.plan import DataFile, DataPlan, DataVersion, path_on_node
 
 VARIABLES = "variables.json"
 """The file with the container's environment variables that have secret values."""
@@ -39,7 +39,7 @@ def write(folder: Path, plan: DataPlan, value: Value, *, reader: int | None = No
     folder.parent.mkdir(mode=_PASSABLE_FOLDER, exist_ok=True)
     folder.mkdir(mode=_PRIVATE_FOLDER, exist_ok=True)
     if reader is not None:
-        _let_in(folder, reader)
+        _allow_traversal(folder, reader)
     if plan.variables:
         texts = {name: _text(version, value(version)) for name, version in plan.variables.items()}
         _replace(folder, folder / VARIABLES, msgspec.json.encode(texts), _PRIVATE_FILE)
@@ -51,7 +51,7 @@ def write(folder: Path, plan: DataPlan, value: Value, *, reader: int | None = No
         _replace(folder, folder / _WRITTEN, msgspec.json.encode(versions), _PRIVATE_FILE)
     _make_empty(folder, plan)
     paths = (*(file.path for file in plan.files), *plan.empty_files, *plan.folders)
-    _remove_others(folder, (inside(folder, path) for path in paths))
+    _remove_others(folder, (path_on_node(folder, path) for path in paths))
     return changed
 
 
@@ -64,15 +64,15 @@ def _read_written(folder: Path) -> dict[str, DataVersion]:
 
 def _make_empty(folder: Path, plan: DataPlan) -> None:
     """Create the empty files and folders. The process engine replaces those that are mount points with symlinks."""
-    for path in (inside(folder, each) for each in (*plan.empty_files, *plan.folders)):
+    for path in (path_on_node(folder, each) for each in (*plan.empty_files, *plan.folders)):
         _refuse_links(folder, path.parent)
-    for path in (inside(folder, each) for each in plan.empty_files):
+    for path in (path_on_node(folder, each) for each in plan.empty_files):
         if not os.path.lexists(path):
-            _make_shown(folder, path.parent)
+            _make_readable_folder(folder, path.parent)
             _replace(folder, path, b"", _EMPTY_FILE)
-    for path in (inside(folder, each) for each in plan.folders):
+    for path in (path_on_node(folder, each) for each in plan.folders):
         if not os.path.lexists(path):
-            _make_shown(folder, path)
+            _make_readable_folder(folder, path)
 
 
 def _refuse_links(folder: Path, path: Path) -> None:
@@ -83,7 +83,7 @@ def _refuse_links(folder: Path, path: Path) -> None:
         path = path.parent
 
 
-def _let_in(folder: Path, user: int) -> None:
+def _allow_traversal(folder: Path, user: int) -> None:
     """Let `user` traverse the folder, using an access control list. See acl(5) and linux/posix_acl_xattr.h.
 
     If the user owned the folder instead, they could replace a file with a symlink, which the daemon would follow.
@@ -110,13 +110,13 @@ def _text(version: DataVersion, value: bytes) -> str:
 
 
 def _write(folder: Path, file: DataFile, content: bytes) -> bool:
-    path = inside(folder, file.path)
+    path = path_on_node(folder, file.path)
     _refuse_links(folder, path)
     if file.writable and os.geteuid() != 0:
         # Compose files make most files writable needlessly, so failing to set their owner must not keep a container
         # from starting.
         file = replace(file, uid=None, gid=None)
-    _make_shown(folder, path.parent)
+    _make_readable_folder(folder, path.parent)
     if not path.exists():
         _replace(folder, path, content, file.mode, file.uid, file.gid)
         return True
@@ -137,7 +137,7 @@ def _write(folder: Path, file: DataFile, content: bytes) -> bool:
         finally:
             os.close(descriptor)
     if not _has_owner(path, file):
-        _give(path, file.uid, file.gid)
+        _set_owner(path, file.uid, file.gid)
         path.chmod(file.mode)
     return differs
 
@@ -147,7 +147,7 @@ def _has_owner(path: Path, file: DataFile) -> bool:
     return (found.st_uid, found.st_gid, found.st_mode & 0o777) == (_uid(file.uid), _gid(file.gid), file.mode)
 
 
-def _give(file: Path | int, uid: int | None, gid: int | None) -> None:
+def _set_owner(file: Path | int, uid: int | None, gid: int | None) -> None:
     try:
         os.chown(file, _uid(uid), _gid(gid))
     except PermissionError as error:
@@ -172,7 +172,7 @@ def _replace(
         with open(descriptor, "wb") as file:
             file.write(content)
             if uid is not None or gid is not None:
-                _give(descriptor, uid, gid)
+                _set_owner(descriptor, uid, gid)
             os.fchmod(descriptor, mode)
         new.replace(path)
     except BaseException:
@@ -180,17 +180,17 @@ def _replace(
         raise
 
 
-def _make_shown(folder: Path, path: Path) -> None:
+def _make_readable_folder(folder: Path, path: Path) -> None:
     """Create the folder `path` below `folder`, readable by every user in the container."""
     if path != folder and not path.exists():
-        _make_shown(folder, path.parent)
+        _make_readable_folder(folder, path.parent)
         path.mkdir()
         path.chmod(_SHOWN_FOLDER)
 
 
 def _remove_others(folder: Path, kept: Iterable[Path]) -> None:
     wanted = set(kept)
-    for root, _, names in os.walk(inside(folder, "/")):
+    for root, _, names in os.walk(path_on_node(folder, "/")):
         for name in names:
             if (path := Path(root, name)) not in wanted:
                 path.unlink(missing_ok=True)

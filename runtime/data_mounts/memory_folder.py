@@ -22,7 +22,7 @@ _MODE = 0o711
 """Lets other users traverse the folder but not list it. The subfolders have their own modes."""
 
 
-def usual_path(name: str) -> Path:
+def default_path(name: str) -> Path:
     """Return the default path of the in-memory folder `name` on this machine.
 
     Only root may write to `/run`, so other users get a path under `XDG_RUNTIME_DIR` or `/dev/shm`.
@@ -32,9 +32,9 @@ def usual_path(name: str) -> Path:
     return Path(os.environ.get("XDG_RUNTIME_DIR") or "/dev/shm") / f"hivemind-{os.geteuid()}" / name
 
 
-def folder_of_node(cluster_id: str, node_id: str) -> MemoryFolder:
+def node_memory_folder(cluster_id: str, node_id: str) -> MemoryFolder:
     """Return the in-memory folder of a node. Each node has its own, since several can share a machine."""
-    return MemoryFolder(usual_path(f"{cluster_id[:12]}-{node_id}"))
+    return MemoryFolder(default_path(f"{cluster_id[:12]}-{node_id}"))
 
 
 class NotInMemory(OSError):
@@ -53,7 +53,7 @@ class MountPoint(Struct, frozen=True):
     receives: bool
 
 
-def mount_point(device: int, text: str) -> MountPoint | None:
+def find_mount_point(device: int, text: str) -> MountPoint | None:
     """Find the mount with the device number `device` in the mountinfo `text`; None if there is none."""
     wanted = f"{os.major(device)}:{os.minor(device)}"
     for line in text.splitlines():
@@ -89,7 +89,7 @@ class MemoryFolder:
             found = folder.lstat()
             if found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
                 raise PermissionError(errno.EPERM, "expected a folder of the daemon's own user", str(folder))
-        where = mount_point(self.path.stat().st_dev, Path("/proc/self/mountinfo").read_text())
+        where = find_mount_point(self.path.stat().st_dev, Path("/proc/self/mountinfo").read_text())
         in_memory = where is not None and where.file_system == "tmpfs"
         if in_memory and where is not None and where.receives:
             # # The container engine is in another mount namespace, and would not see a tmpfs mounted here.

@@ -18,11 +18,11 @@ from msgspec.structs import replace
 
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.data_mounts import mounted
-from consensus.model.mounts import BindMount, DataKind, ScratchMount, VolumeMount, normal
+from consensus.model.mounts import BindMount, DataKind, ScratchMount, VolumeMount, normalize_path
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.labels import SECRET_VARIABLES
 
-FOLDERS = ("/run/secrets", "/run/configs")
+DEFAULT_FOLDERS = ("/run/secrets", "/run/configs")
 """The default folders for secrets and configs, which are mounted whole rather than file by file."""
 
 
@@ -74,7 +74,7 @@ class DataPlan(Struct, frozen=True, kw_only=True):
     folders: tuple[str, ...] = ()
 
 
-class Delivered(Struct, frozen=True, kw_only=True):
+class DeliveredData(Struct, frozen=True, kw_only=True):
     """The mounts and env file that the engine needs to give a new container its secrets and configs.
 
     Attributes:
@@ -88,13 +88,13 @@ class Delivered(Struct, frozen=True, kw_only=True):
 
     def added_to(self, spec: ContainerSpec) -> ContainerSpec:
         """Return a copy of `spec` with these mounts and environment variables added."""
-        if self == NOTHING:
+        if self == NOTHING_DELIVERED:
             return spec
         labels = {**spec.labels, SECRET_VARIABLES: self.env_file} if self.has_references else spec.labels
         return replace(spec, mounts=(*spec.mounts, *self.mounts), env_file=self.env_file, labels=labels)
 
 
-NOTHING = Delivered()
+NOTHING_DELIVERED = DeliveredData()
 
 
 def data_plan(settings: ContainerSettings, folder: Path) -> DataPlan:
@@ -103,8 +103,8 @@ def data_plan(settings: ContainerSettings, folder: Path) -> DataPlan:
     `folder` is that container's own folder on the node.
     """
     files, variables = [], {}
-    whole = [normal(directory.mount_path) for directory in settings.data_directories]
-    others = set(map(normal, _list_other_mounts(settings)))
+    whole = [normalize_path(directory.mount_path) for directory in settings.data_directories]
+    others = set(map(normalize_path, _list_other_mounts(settings)))
     mount_points = others.union(whole)
     mounts = {path: _bind(folder, path) for path in whole}
     for kind, mount in mounted(settings):
@@ -114,7 +114,7 @@ def data_plan(settings: ContainerSettings, folder: Path) -> DataPlan:
             continue
         path = mount.path(kind)
         around = _find_nearest(path, mount_points)
-        usual = next((known for known in FOLDERS if path.startswith(f"{known}/")), path)
+        usual = next((known for known in DEFAULT_FOLDERS if path.startswith(f"{known}/")), path)
         shown = path if mount.writable else around if around and around not in others else usual
         mounts[shown] = _bind(folder, shown, writable=mount.writable)
         files.append(
@@ -129,7 +129,7 @@ def data_plan(settings: ContainerSettings, folder: Path) -> DataPlan:
                 signal=mount.signal if mount.follows and mount.on_change == "signal" else "",
             )
         )
-    empty = [f"{normal(each.mount_path)}/{name}" for each in settings.data_directories for name in each.empty]
+    empty = [f"{normalize_path(each.mount_path)}/{name}" for each in settings.data_directories for name in each.empty]
     points = sorted(path for path in others.difference(empty) if _find_nearest(path, mount_points) in mounts)
     return DataPlan(
         files=tuple(files),
@@ -152,9 +152,9 @@ def _find_nearest(path: str, folders: Collection[str]) -> str | None:
 
 
 def _bind(folder: Path, path: str, *, writable: bool = False) -> Mount:
-    return Mount(kind="bind", source=str(inside(folder, path)), target=path, read_only=not writable)
+    return Mount(kind="bind", source=str(path_on_node(folder, path)), target=path, read_only=not writable)
 
 
-def inside(folder: Path, path: str) -> Path:
+def path_on_node(folder: Path, path: str) -> Path:
     """Map an absolute path in a container to its path on the node, under the container's `folder`."""
     return folder / "files" / path.lstrip("/")

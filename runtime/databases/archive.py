@@ -24,7 +24,7 @@ from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import PathRefused, StoredBackup
 
-MOST_CHUNK_BYTES = 8 << 20
+MAX_CHUNK_BYTES = 8 << 20
 _FOLDER = "wal"
 _SEGMENT_SIZES = [1 << power for power in range(20, 31)]
 
@@ -119,7 +119,7 @@ class WalArchive:
         async with self._open_store(entry.history.owner).read(entry.name) as pieces:
             async for piece in pieces:
                 packed += piece
-                if len(packed) > 2 * MOST_CHUNK_BYTES:
+                if len(packed) > 2 * MAX_CHUNK_BYTES:
                     break
         try:
             data = await trio.to_thread.run_sync(_unpack, bytes(packed), key)
@@ -168,10 +168,10 @@ def _pack(data: bytes, key: sealing.Key | None) -> bytes:
 
 def _unpack(packed: bytes, key: sealing.Key | None) -> bytes:
     if key is not None:
-        packed = b"".join(sealing.opened(io.BytesIO(packed.removeprefix(sealing.MAGIC)), key))
+        packed = b"".join(sealing.decrypt_chunks(io.BytesIO(packed.removeprefix(sealing.MAGIC)), key))
     data = bytearray()
     for piece in unpack_dump(io.BytesIO(packed)):
         data += piece
-        if len(data) > MOST_CHUNK_BYTES:
+        if len(data) > MAX_CHUNK_BYTES:
             raise ArchiveError("it is too large")
     return bytes(data)

@@ -23,12 +23,12 @@ from msgspec.structs import replace
 from consensus.encoding.timestamp import format_utc
 from consensus.model.database import ARCHIVE_PERIOD_S
 from runtime.backoff import Backoff
-from runtime.databases.archive import MOST_CHUNK_BYTES, WalArchive
+from runtime.databases.archive import MAX_CHUNK_BYTES, WalArchive
 from runtime.databases.catalog import Base, BaseFacts, Catalog, Chunk, Damage, Entry, Fork, History
 from runtime.databases.positions import Timeline, floor_to_segment, name_segment
-from runtime.databases.server import Moment, Server
+from runtime.databases.server import Server, WalClockReading
 from runtime.databases.services import ArchiveStatus
-from runtime.databases.session import QueryFailed, SessionLost, describe_first
+from runtime.databases.session import QueryFailed, SessionLost, describe_first_error
 from runtime.databases.settings import PREFIX
 from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.store import StoreError
@@ -36,17 +36,17 @@ from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
-SLOTS = f"{PREFIX}archive_"
-_LOOK_S = 5.0
-_LIST_AGAIN_S = 6 * 3600.0
+SLOT_PREFIX = f"{PREFIX}archive_"
+_POLL_S = 5.0
+_RELIST_INTERVAL_S = 6 * 3600.0
 _READ_BYTES = 1 << 20
 """The size of one WAL read. Decoding this much blocks the event loop for a few milliseconds."""
 _DELETED = "WAL was deleted from the target, so the recovery window may have gaps"
 _DAMAGED = "objects in the target are damaged, so the recovery window may have gaps"
 
 
-def name_slot(schedule: str) -> str:
-    return SLOTS + hashlib.sha256(schedule.encode()).hexdigest()[:12]
+def slot_name(schedule: str) -> str:
+    return SLOT_PREFIX + hashlib.sha256(schedule.encode()).hexdigest()[:12]
 
 
 class ArchiverDeps(Struct, frozen=True, kw_only=True):
@@ -71,7 +71,7 @@ class ArchiverDeps(Struct, frozen=True, kw_only=True):
     most_pending_bytes: float = math.inf
 
 
-class _Run:
+class _TargetState:
     """The archiver's view of the backup target, valid from one listing until the next failure.
 
     Attributes:
@@ -92,7 +92,7 @@ class _Run:
         self.until_s: float | None = None
         self.complete_s = -math.inf
         self.quiet = ""
-        """The server's `Moment.transactions` after the archiver's last marker commit.
+        """The server's `WalClockReading.transactions` after the archiver's last marker commit.
 
         It is "" if other transactions ran during that commit. While the server still reports this value, there are no
         new commits to upload.
@@ -113,12 +113,12 @@ class Archiver:
     def __init__(self, schedule: str, server: Server, deps: ArchiverDeps) -> None:
         self.status = ArchiveStatus()
         self.complete_s = -math.inf
-        self._slot = name_slot(schedule)
+        self._slot = slot_name(schedule)
         self._server = server
         self._segment_bytes = server.facts.segment_bytes
         self._deps = deps
-        self._run: _Run | None = None
-        self._last_run: _Run | None = None
+        self._run: _TargetState | None = None
+        self._last_run: _TargetState | None = None
         """The last view of the target. It is kept across failures, to detect objects that were lost meanwhile."""
         self._wanted = trio.Event()
         self._flushed = trio.Event()
@@ -126,7 +126,7 @@ class Archiver:
         self._reviewing = trio.Lock()
         self._looked_s = -math.inf
         self._needs_base = False
-        self._new_bases: list[tuple[Moment, Moment, int, int | None]] = []
+        self._new_bases: list[tuple[WalClockReading, WalClockReading, int, int | None]] = []
 
     @property
     def listing(self) -> tuple[History, Catalog] | None:
@@ -138,22 +138,22 @@ class Archiver:
         # # Disable the store's retries: the archiver has its own backoff, and reports every failure.
         with fail_fast():
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._keep_looking)
-                nursery.start_soon(self._keep_pruning)
-                await self._keep_sending()
+                nursery.start_soon(self._poll_loop)
+                nursery.start_soon(self._prune_loop)
+                await self._upload_loop()
 
-    async def _keep_looking(self) -> None:
+    async def _poll_loop(self) -> None:
         while True:
-            await trio.sleep(_LOOK_S)
-            if (run := self._run) is not None and trio.current_time() - self._looked_s > _LOOK_S:
+            await trio.sleep(_POLL_S)
+            if (run := self._run) is not None and trio.current_time() - self._looked_s > _POLL_S:
                 try:
-                    await self._look(run)
+                    await self._poll_server(run)
                 except QueryFailed as error:
                     log.info("pending_wal_not_measured", slot=self._slot, reason=str(error))
 
-    async def _keep_pruning(self) -> None:
+    async def _prune_loop(self) -> None:
         while True:
-            with trio.move_on_after(_LIST_AGAIN_S):
+            with trio.move_on_after(_RELIST_INTERVAL_S):
                 await self._has_new_base.wait()
             has_new_base, self._has_new_base = self._has_new_base.is_set(), trio.Event()
             try:
@@ -164,7 +164,7 @@ class Archiver:
                     "old_wal_not_deleted" if has_new_base else "wal_not_listed", slot=self._slot, reason=str(error)
                 )
 
-    async def _keep_sending(self) -> None:
+    async def _upload_loop(self) -> None:
         pauses = Backoff(first_s=2.0, last_s=ARCHIVE_PERIOD_S)
         while True:
             is_wanted, self._wanted = self._wanted.is_set(), trio.Event()
@@ -174,10 +174,10 @@ class Archiver:
             try:
                 await self._step(is_wanted)
             except (StoreError, QueryFailed, VolumeError) as error:
-                await self._note_failure(str(error))
+                await self._record_failure(str(error))
                 pause_s = pauses.next_s()
             else:
-                pause_s = _LOOK_S
+                pause_s = _POLL_S
                 pauses.reset()
             if is_wanted:
                 flushed.set()
@@ -189,7 +189,7 @@ class Archiver:
         self._wanted.set()
         await self._flushed.wait()
 
-    async def read_moment(self) -> Moment | None:
+    async def read_moment(self) -> WalClockReading | None:
         """Return the server's WAL position and time, for a base backup; None if the query fails."""
         try:
             return await self._server.read_moment()
@@ -203,7 +203,7 @@ class Archiver:
         try:
             size_bytes = await self._server.measure_size()
         except* (QueryFailed, SessionLost) as errors:
-            log.info("database_not_measured", reason=describe_first(errors))
+            log.info("database_not_measured", reason=describe_first_error(errors))
         return size_bytes
 
     async def is_empty(self) -> bool:
@@ -214,7 +214,9 @@ class Archiver:
             log.info("database_not_measured", reason=str(error))
         return False
 
-    def add_base(self, before: Moment, after: Moment, number: int, size_bytes: int | None = None) -> None:
+    def add_base(
+        self, before: WalClockReading, after: WalClockReading, number: int, size_bytes: int | None = None
+    ) -> None:
         """Register the stored backup `number` as a base backup.
 
         Its snapshot was taken between the moments `before` and `after`.
@@ -258,7 +260,7 @@ class Archiver:
         self._needs_base = True
         await self._deps.report_gap(gap)
 
-    async def _note_failure(self, problem: str) -> None:
+    async def _record_failure(self, problem: str) -> None:
         if not self.status.problem:
             log.warning("wal_not_archived", slot=self._slot, reason=problem)
         self._run, pending_bytes = None, self.status.pending_bytes
@@ -271,13 +273,13 @@ class Archiver:
         self.status = ArchiveStatus(until_s=self.status.until_s, pending_bytes=pending_bytes, problem=problem)
 
     async def _step(self, is_wanted: bool) -> None:
-        run = self._run or await self._list()
+        run = self._run or await self._list_target()
         has_new_base = await self._record_bases(run)
         if run.is_relisted:
             await self._check_base(run)
-        now = await self._look(run)
+        now = await self._poll_server(run)
         is_due = now.transactions != run.quiet and trio.current_time() - run.sent_s >= ARCHIVE_PERIOD_S
-        if is_wanted or is_due or now.flushed - run.position >= 2 * MOST_CHUNK_BYTES:
+        if is_wanted or is_due or now.flushed - run.position >= 2 * MAX_CHUNK_BYTES:
             await self._send(run, now)
             run.has_base = run.has_base or await trio.to_thread.run_sync(_has_base, run)
         self._run = run
@@ -287,14 +289,14 @@ class Archiver:
         if self._needs_base or not run.has_base:
             await self._deps.order_base()
 
-    async def _check_base(self, run: _Run) -> None:
+    async def _check_base(self, run: _TargetState) -> None:
         had_base, run.is_relisted = run.has_base, False
         run.has_base = await trio.to_thread.run_sync(_has_base, run)
         if had_base and not run.has_base and not self._needs_base:
             await self._report_gap("the base backups for its newest commits were deleted from the target")
         await self._rewind(run)
 
-    async def _look(self, run: _Run) -> Moment:
+    async def _poll_server(self, run: _TargetState) -> WalClockReading:
         """Query the server's WAL position, and update the status.
 
         If there are no new commits, the archive counts as complete up to now.
@@ -307,20 +309,20 @@ class Archiver:
             self._update_status(run, now)
         return now
 
-    def _update_status(self, run: _Run, now: Moment) -> None:
+    def _update_status(self, run: _TargetState, now: WalClockReading) -> None:
         pending_bytes = 0 if run.until_s == now.at_s else max(0, now.flushed - run.position)
         self.status = ArchiveStatus(until_s=run.until_s if run.has_base else None, pending_bytes=pending_bytes)
         if run.has_base:
             self.complete_s = max(self.complete_s, run.complete_s)
 
-    async def _list(self) -> _Run:
+    async def _list_target(self) -> _TargetState:
         """List the target, and determine the WAL position at which to resume uploading."""
         # # Create the slot first, so that the server retains its WAL even while the target is unreachable.
         kept_from = floor_to_segment(await self._server.provide_slot(self._slot), self._segment_bytes)
         archive, timelines = self._deps.open_archive(), await self._server.list_timelines()
         history = await archive.name_history(self._deps.line, self._server.facts.system)
         await archive.prepare()
-        run = _Run(archive, history, await archive.read_catalog(), timelines)
+        run = _TargetState(archive, history, await archive.read_catalog(), timelines)
         gap = await trio.to_thread.run_sync(self._find_position, run, kept_from)
         self._last_run = run
         if run.position > (await self._server.read_moment()).flushed:
@@ -331,7 +333,7 @@ class Archiver:
         await self._rewind(run)
         return run
 
-    async def _rewind(self, run: _Run) -> None:
+    async def _rewind(self, run: _TargetState) -> None:
         """Rewind the upload position to the start of the oldest retained segment if there is no base backup.
 
         A new base backup needs the whole segment in which it starts, and an idle server may stay in one segment for
@@ -341,7 +343,7 @@ class Archiver:
             kept_from = floor_to_segment(await self._server.provide_slot(self._slot), self._segment_bytes)
             run.position, run.quiet, run.sent_s = min(run.position, kept_from), "", -math.inf
 
-    async def _record_bases(self, run: _Run) -> bool:
+    async def _record_bases(self, run: _TargetState) -> bool:
         """Write a `Base` object for each newly registered base backup. Return whether there were any."""
         has_any = bool(self._new_bases)
         while self._new_bases:
@@ -356,7 +358,7 @@ class Archiver:
             self._needs_base, run.quiet, run.sent_s = False, "", -math.inf
         return has_any
 
-    def _find_position(self, run: _Run, kept_from: int) -> str:
+    def _find_position(self, run: _TargetState, kept_from: int) -> str:
         """Set `position` and `has_base` of `run` from the target's catalog, and check for a new gap.
 
         Returns a sentence that describes the gap, or "" if there is none.
@@ -383,21 +385,21 @@ class Archiver:
         lost = run.catalog.list_lost(run.history, self._last_run.catalog.list_entries(run.history))
         return _describe_loss(run.catalog, lost) if lost else ""
 
-    async def _write(self, run: _Run, entry: Entry, data: bytes) -> None:
+    async def _write(self, run: _TargetState, entry: Entry, data: bytes) -> None:
         await run.archive.write(entry, data)
         if entry in run.catalog.damaged:
             await run.archive.remove([Damage(entry)])
             run.catalog.damaged.discard(entry)
         run.catalog.add(entry)
 
-    async def _send(self, run: _Run, before: Moment) -> None:
+    async def _send(self, run: _TargetState, before: WalClockReading) -> None:
         """Upload the WAL that contains all commits up to the moment `before`."""
         before_s = self._looked_s
         await self._server.commit_mark()
         after, until_ms = await self._server.read_moment(), math.floor(before.at_s * 1000)
         while run.position < after.flushed:
-            timeline, limit = self._locate(run, run.position)
-            end = int(min(run.position + MOST_CHUNK_BYTES, limit, after.flushed))
+            timeline, limit = self._locate_timeline(run, run.position)
+            end = int(min(run.position + MAX_CHUNK_BYTES, limit, after.flushed))
             chunk = Chunk(run.history, timeline, run.position, end, until_ms if end == after.flushed else 0)
             await self._write(run, chunk, await self._read_wal(chunk))
             run.position = end
@@ -409,9 +411,9 @@ class Archiver:
             if fork not in run.catalog:
                 await self._write(run, fork, b"")
         run.until_s, run.complete_s, run.sent_s = before.at_s, before_s, trio.current_time()
-        run.quiet = after.transactions if _is_only_mark(before.transactions, after.transactions) else ""
+        run.quiet = after.transactions if _is_only_marker_commit(before.transactions, after.transactions) else ""
 
-    def _locate(self, run: _Run, position: int) -> tuple[int, float]:
+    def _locate_timeline(self, run: _TargetState, position: int) -> tuple[int, float]:
         """Return the timeline whose WAL files contain `position`, and the position where the next takes over."""
         limit = math.inf
         for timeline in reversed(run.timelines):
@@ -433,7 +435,7 @@ class Archiver:
         return bytes(data)
 
 
-def _has_base(run: _Run) -> bool:
+def _has_base(run: _TargetState) -> bool:
     children = {each.parent: each.begin for each in run.timelines}
     return any(
         # # Check against the server's timelines, because the `Fork` object may not be uploaded yet.
@@ -446,7 +448,7 @@ def _describe_loss(catalog: Catalog, lost: list[Entry]) -> str:
     return _DAMAGED if catalog.damaged.issuperset(lost) else _DELETED
 
 
-def _is_only_mark(before: str, after: str) -> bool:
+def _is_only_marker_commit(before: str, after: str) -> bool:
     """Return whether exactly one transaction, the archiver's marker commit, ran between two snapshots.
 
     The snapshots have PostgreSQL's form ``xmin:xmax:running``.

@@ -23,8 +23,8 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSchedule
 from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.database import DataFacts
-from consensus.model.namespace import in_command, short
-from consensus.queries.alerts import Problem, match_alert
+from consensus.model.namespace import format_for_command, short
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import list_archiving_schedules
 from consensus.queries.owners import explain_stop
@@ -37,13 +37,13 @@ from runtime.databases import archiver
 from runtime.databases.archive import OpenArchive
 from runtime.databases.archiver import Archiver, ArchiverDeps
 from runtime.databases.catalog import BaseFacts
-from runtime.databases.server import Facts, Server
+from runtime.databases.server import Server, ServerFacts
 from runtime.databases.services import ArchiveStatus
 from runtime.volumes.results import VolumeBusy
 
 LATE_S = 120.0
 """The maximum age of the oldest unarchived commit before an alert is raised."""
-_AGAIN_S = 300.0
+_BASE_RETRY_S = 300.0
 _NO_POOL = "base backups need snapshots, and its volume is not in the storage pool"
 
 
@@ -131,7 +131,7 @@ class Archiving:
                 is_running=each.running is not None,
                 failures=each.failures,
                 order=TriggerBackup(each.name),
-                command=f"hivemind volume backup-schedule run {in_command(each.name, stack)}",
+                command=f"hivemind volume backup-schedule run {format_for_command(each.name, stack)}",
             )
             for each in list_archiving_schedules(state, data)
         }
@@ -175,13 +175,13 @@ class Archiving:
         """Return the schedules that receive the WAL, each with the settings that its archiver depends on."""
         return {name: each.settings for name, each in self._map_schedules().items() if not each.idle}
 
-    async def keep_archivers(self, server: Server, data: DataFacts, describe_data: Callable[[], DataFacts]) -> None:
+    async def run_archivers(self, server: Server, data: DataFacts, describe_data: Callable[[], DataFacts]) -> None:
         """Run an archiver for each active schedule, and return when the schedules or the data change.
 
         The archivers share the session with the server, so they all stop if it is lost.
         """
         wanted = self._select_archived()
-        await server.drop_slots(archiver.SLOTS, kept=[archiver.name_slot(name) for name in wanted])
+        await server.drop_slots(archiver.SLOT_PREFIX, kept=[archiver.slot_name(name) for name in wanted])
         try:
             async with trio.open_nursery() as nursery:
                 for name in wanted:
@@ -197,7 +197,7 @@ class Archiving:
         finally:
             self.archivers = {}
 
-    def _make_archiver_deps(self, name: str, facts: Facts, data: DataFacts) -> ArchiverDeps:
+    def _make_archiver_deps(self, name: str, facts: ServerFacts, data: DataFacts) -> ArchiverDeps:
         size_bytes = self._fsm.state.volumes[data.volume].size_bytes
         return ArchiverDeps(
             line=data.line,
@@ -211,18 +211,20 @@ class Archiving:
                 node=self._node_id,
             ),
             open_archive=partial(self._open_archive, data.volume, name),
-            order_base=partial(self._order_base, name),
+            order_base=partial(self._request_base_backup, name),
             report_gap=partial(self._report_gap, name),
             renew_line=partial(self._renew_line, data.volume),
             most_pending_bytes=math.inf if size_bytes is None else size_bytes / 4,
         )
 
-    async def _order_base(self, name: str) -> None:
+    async def _request_base_backup(self, name: str) -> None:
         schedules, now_s = self._map_schedules(), trio.current_time()
         if name not in schedules or any(each.is_running for each in schedules.values()):
             return
         # # Each new backup expires an older one, so request another only after a failure.
-        is_due = name not in self._ordered_s or (schedules[name].failures and now_s - self._ordered_s[name] > _AGAIN_S)
+        is_due = name not in self._ordered_s or (
+            schedules[name].failures and now_s - self._ordered_s[name] > _BASE_RETRY_S
+        )
         if is_due and (await try_command(self._proposer, schedules[name].order)).is_accepted:
             self._ordered_s[name] = now_s
 
@@ -236,22 +238,22 @@ class Archiving:
         self._ordered_s.pop(schedule, None)
         message = (
             f"the WAL archive of database {short(self._app)} by schedule {short(schedule)} has a gap: {gap}. `hivemind"
-            f" database info {in_command(self._app, self._spec.namespace)}` shows what can be restored, and `hivemind"
+            f" database info {format_for_command(self._app, self._spec.namespace)}` shows what can be restored, and `hivemind"
             f" alert ack {AlertKind.ARCHIVE_GAP.id_of(self._app)}` resolves this alert"
         )
-        await self._match_alert(AlertKind.ARCHIVE_GAP, Severity.WARNING, message)
+        await self._reconcile_alert(AlertKind.ARCHIVE_GAP, Severity.WARNING, message)
 
-    async def keep_alerts(self) -> None:
+    async def run_alert_loop(self) -> None:
         """Keep the late-archive alert and record up to date until cancelled, even without a server session."""
         while True:
             await trio.sleep(2.0)
             if self._app in self._fsm.state.databases:
                 status = self.status
                 self._progress = {name: self._progress[name] for name in status}
-                await self._match_late_archives(status)
+                await self._reconcile_late_alert(status)
                 await self._record_late_archives(status)
 
-    async def _match_late_archives(self, status: dict[str, ArchiveStatus]) -> None:
+    async def _reconcile_late_alert(self, status: dict[str, ArchiveStatus]) -> None:
         schedules = self._map_schedules()
         if late := sorted(name for name, archive in status.items() if _is_late(archive)):
             name, until_s = late[0], self._progress[late[0]].until_s
@@ -260,11 +262,11 @@ class Archiving:
                 f"the target of schedule {short(name)} lacks {commits} of database {short(self._app)}:"
                 f" {self._explain_lateness(name, status[name])} (`hivemind help postgres-recovery`)"
             )
-            await self._match_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, message)
+            await self._reconcile_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, message)
         elif all(
             _is_current(archive) or schedules[name].idle not in ("", _NO_POOL) for name, archive in status.items()
         ):
-            await self._match_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, "")
+            await self._reconcile_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, "")
 
     def _explain_lateness(self, name: str, archive: ArchiveStatus) -> str:
         running = self.archivers.get(name)
@@ -292,10 +294,10 @@ class Archiving:
         if late != known:
             await try_command(self._proposer, ReportArchives(self._app, late))
 
-    async def _match_alert(self, kind: AlertKind, severity: Severity, message: str) -> None:
+    async def _reconcile_alert(self, kind: AlertKind, severity: Severity, message: str) -> None:
         """Raise the database's alert of the given kind, or resolve it if `message` is empty."""
         problem = Problem(severity, f"app/{self._app}", message) if message else None
-        for command in list(match_alert(self._fsm.state, kind, self._app, problem, clock.now_s())):
+        for command in list(reconcile_alert(self._fsm.state, kind, self._app, problem, clock.now_s())):
             await try_command(self._proposer, command)
 
 

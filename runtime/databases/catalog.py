@@ -273,7 +273,9 @@ class Catalog:
         children = {fork.timeline.parent: fork for fork in forks if fork.timeline.parent < fork.timeline.number}
         covered_ms = 0
         for base in bases:
-            if not (skips and base.at_ms <= covered_ms) and (chain := _follow(base, names[base], chunks, children)):
+            if not (skips and base.at_ms <= covered_ms) and (
+                chain := _build_chain(base, names[base], chunks, children)
+            ):
                 covered_ms = chain.until_ms
                 yield chain
 
@@ -329,7 +331,9 @@ class Catalog:
         return expired
 
 
-def _follow(base: Base, backup: str, chunks: Mapping[int, list[Chunk]], children: Mapping[int, Fork]) -> Chain | None:
+def _build_chain(
+    base: Base, backup: str, chunks: Mapping[int, list[Chunk]], children: Mapping[int, Fork]
+) -> Chain | None:
     """Build the chain that starts at `base`, by following its WAL across timeline forks.
 
     Returns None if the base backup contains WAL that a failover has abandoned.

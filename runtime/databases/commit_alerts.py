@@ -13,11 +13,11 @@ from consensus.commands import ResolveAlert
 from consensus.log.features import OBSERVED_DATABASES
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.namespace import short
-from consensus.queries.alerts import Problem, match_alert
-from consensus.queries.databases import find_confirmer
+from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.databases import find_synchronous_node
 from consensus.queries.volume_groups import count_copies
 from consensus.replica.attempts import try_command
-from runtime.databases.confirmation import RecordDeps, must_wait
+from runtime.databases.confirmation import RecordDeps, must_wait_for_standby
 from runtime.databases.services import ServerStatus
 
 BLOCKED_S = 8.0
@@ -35,7 +35,7 @@ class CommitAlerts:
         self._deps = deps
         self._confirmed_s = trio.current_time()
 
-    async def match_commits(self, status: ServerStatus, *, is_serving: bool, blocked_s: float) -> None:
+    async def reconcile_commits_alert(self, status: ServerStatus, *, is_serving: bool, blocked_s: float) -> None:
         """Raise or resolve the `commits-unconfirmed` alert.
 
         `blocked_s` is how long the oldest blocked commit has been waiting.
@@ -44,7 +44,7 @@ class CommitAlerts:
         if (database := state.databases.get(self._app)) is None:
             return
         has_copies = database.data is None or count_copies(state, database.data.volume) > 1
-        is_well = not has_copies or (status.commits == "confirmed" and bool(find_confirmer(state, database)))
+        is_well = not has_copies or (status.commits == "confirmed" and bool(find_synchronous_node(state, database)))
         if is_well:
             self._confirmed_s = trio.current_time()
         is_late = trio.current_time() - self._confirmed_s > (UNCONFIRMED_S if is_serving else STARTING_S)
@@ -61,7 +61,7 @@ class CommitAlerts:
         severity, effect = Severity.WARNING, "If its node is lost, there is no automatic failover"
         if status.commits == "waiting":
             severity, effect = Severity.CRITICAL, "Commits wait until it has one"
-        elif status.commits == "alone" and must_wait(self._deps.get_state(), self._app):
+        elif status.commits == "alone" and must_wait_for_standby(self._deps.get_state(), self._app):
             severity, effect = (
                 Severity.CRITICAL,
                 ("Commits continue despite `without_copy: wait`, with no automatic failover"),
@@ -70,7 +70,7 @@ class CommitAlerts:
         message = f"database {short(self._app)} has no synchronous standby: {cause}. {effect}"
         await self._match(AlertKind.COMMITS_UNCONFIRMED, severity, message)
 
-    async def match_risk(self, risk: str) -> None:
+    async def reconcile_risk_alert(self, risk: str) -> None:
         """Raise the `database-at-risk` alert, or resolve it if `risk` is empty."""
         # # Nodes that run an older version would not remove this alert when its app is deleted.
         if self._deps.get_state().feature_level < OBSERVED_DATABASES:
@@ -84,5 +84,5 @@ class CommitAlerts:
         if problem and raised and raised.severity is Severity.CRITICAL and severity is not Severity.CRITICAL:
             # # Resolve the critical alert first, so that whoever was paged learns that commits are no longer blocked.
             await try_command(deps.proposer, ResolveAlert(raised.id))
-        for command in list(match_alert(deps.get_state(), kind, self._app, problem, clock.now_s())):
+        for command in list(reconcile_alert(deps.get_state(), kind, self._app, problem, clock.now_s())):
             await try_command(deps.proposer, command)

@@ -27,46 +27,52 @@ from msgspec.structs import replace
 
 from consensus.commands import ConfirmWalStream, OpenWalStream
 from consensus.model.database import WalStream
-from consensus.queries.architectures import is_foreign
-from consensus.queries.copy_records import is_away
-from consensus.queries.databases import find_data_group, find_server_task, find_stream, map_confirmers, may_confirm
+from consensus.queries.architectures import has_different_architecture
+from consensus.queries.copy_records import is_lost_or_removed
+from consensus.queries.databases import (
+    find_data_group,
+    find_server_task,
+    find_stream,
+    map_synchronous_nodes,
+    may_confirm,
+)
 from consensus.queries.volume_groups import count_copies, is_damaged
-from consensus.replica.attempts import Attempt, try_command
+from consensus.replica.attempts import ProposalAttempt, try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
 from runtime.backoff import Backoff
-from runtime.databases.server import Progress
+from runtime.databases.server import ReplicationProgress
 from runtime.databases.services import ServerStatus
-from runtime.databases.session import QueryFailed, describe_first
-from runtime.databases.settings import MOST_KEPT_MIB, PREFIX
-from runtime.databases.waiters import Waiters
+from runtime.databases.session import QueryFailed, describe_first_error
+from runtime.databases.settings import MAX_SLOT_WAL_MIB, PREFIX
+from runtime.databases.waiters import WaitingCommits
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
 STALL_S = 5.0
 """How long commits wait for a WAL receiver that makes no progress before its stream is abandoned."""
-NOBODY = f"{PREFIX}nobody"
+PLACEHOLDER_STANDBY = f"{PREFIX}nobody"
 """A standby name that matches no receiver. Commits that wait for it resume once a real receiver is named."""
-_START_S = 40.0
+_RECEIVER_START_TIMEOUT_S = 40.0
 """How long a receiver may take to start. `STALL_S` applies instead if the receiver blocks commits that could otherwise
 proceed.
 """
 _TICK_S, _QUICK_TICK_S = 1.0, 0.2
-_FRESH_S = 30.0
+_MAX_ROUND_AGE_S = 30.0
 """The maximum age of a mirror's last sync round for the mirror to count as keeping up."""
 _WAKE_S = 1.5
 _APPLY_S = 60.0
 """How long after a `remote_apply` commit the server is polled faster for such commits, and a warning is shown."""
 _TRIM_BYTES = 16 << 20
-_MOST_UNTRIMMED_BYTES = MOST_KEPT_MIB << 20
+_MAX_UNTRIMMED_BYTES = MAX_SLOT_WAL_MIB << 20
 _FIRST_PAUSE_S, _LAST_PAUSE_S = 2.0, 60.0
 
 
-class Commits(Protocol):
+class ReplicationServer(Protocol):
     """The methods of `Server` that this module needs."""
 
-    async def observe(self, standby: str) -> Progress: ...
+    async def observe(self, standby: str) -> ReplicationProgress: ...
     async def require(self, standby: str) -> None: ...
     async def settle(self) -> None: ...
     async def admit(self, stream_id: str) -> str: ...
@@ -102,8 +108,8 @@ class RecordDeps(Struct, frozen=True, kw_only=True):
     is_unfenced: Callable[[], bool]
 
 
-class ConfirmationDeps(RecordDeps, frozen=True, kw_only=True):
-    """The dependencies of `Confirmation`: access to the cluster state and to the mirror nodes.
+class SyncReplicationDeps(RecordDeps, frozen=True, kw_only=True):
+    """The dependencies of `SyncReplication`: access to the cluster state and to the mirror nodes.
 
     Attributes:
         find_link: `(group id, epoch, node id)` → the link that sends sync rounds to that mirror, if this node has one.
@@ -127,7 +133,7 @@ def name_standby(stream_id: str) -> str:
     return f"{PREFIX}{stream_id}"
 
 
-def must_wait(state: State, app: str) -> bool:
+def must_wait_for_standby(state: State, app: str) -> bool:
     """Return whether a database's commits must block while it has no synchronous standby."""
     row, database = state.apps.get(app), state.databases.get(app)
     if row is None or database is None or database.data is None:
@@ -135,7 +141,7 @@ def must_wait(state: State, app: str) -> bool:
     return row.spec.without_copy == "wait" and count_copies(state, database.data.volume) > 1
 
 
-def needs_no_record(deps: RecordDeps, app: str, attempt: Attempt) -> bool:
+def may_commit_without_record(deps: RecordDeps, app: str, attempt: ProposalAttempt) -> bool:
     """Return whether commits may proceed without a standby although ending their stream in Raft failed.
 
     They may if no mirror would be promoted based on the stale record, or if an admin has accepted that risk.
@@ -149,7 +155,7 @@ def needs_no_record(deps: RecordDeps, app: str, attempt: Attempt) -> bool:
     return (group is not None and group.fence == "off") or deps.is_unfenced()
 
 
-class Confirmation:
+class SyncReplication:
     """The controller that maintains the synchronous standby of the database `app`.
 
     An instance lives as long as one SQL session with the server. The database's row must already describe its data.
@@ -158,9 +164,9 @@ class Confirmation:
         status: the current replication status, with `archives` left unset.
     """
 
-    def __init__(self, app: str, server: Commits, deps: ConfirmationDeps) -> None:
+    def __init__(self, app: str, server: ReplicationServer, deps: SyncReplicationDeps) -> None:
         self.status = ServerStatus()
-        self.waiters = Waiters()
+        self.waiters = WaitingCommits()
         self._app = app
         self._server = server
         self._deps = deps
@@ -174,7 +180,7 @@ class Confirmation:
         """Whether the cluster may have a stream recorded, or may still get one from a command in flight."""
         self._required: str | None = None
         self._is_confirming = False
-        self._last: Progress | None = None
+        self._last: ReplicationProgress | None = None
         self._applied_s = -math.inf
         """When a commit last waited for the receiver to replay it."""
 
@@ -192,18 +198,18 @@ class Confirmation:
         while True:
             if (stream := self._find_stream()) is not None:
                 await self._follow(stream)
-            await self._move_on()
+            await self._replace_stream()
             if self._find_stream() is None:
-                is_stuck = self.status.commits == "waiting" and not self._waits()
+                is_stuck = self.status.commits == "waiting" and not self._must_wait()
                 await trio.sleep(_QUICK_TICK_S if is_stuck and not self._may_have_record else _TICK_S)
 
-    async def _observe(self, standby: str) -> Progress:
+    async def _observe(self, standby: str) -> ReplicationProgress:
         seen = await self._server.observe(standby)
         self._last = replace(seen, obstacle=self._deps.obstacle or seen.obstacle)
         self.waiters.note(seen.waiters)
         return self._last
 
-    async def _require(self, standby: str, seen: Progress) -> None:
+    async def _require(self, standby: str, seen: ReplicationProgress) -> None:
         # While a configuration error makes the server ignore its files, rewriting them has no effect.
         if not seen.reload_error or standby != self._required:
             await self._server.require(standby)
@@ -220,28 +226,28 @@ class Confirmation:
         # After a failover, the old primary keeps running briefly. Its WAL must not enter the new primary's stream.
         return stream if state.volume_groups[stream.group].writer == self._deps.node_id else None
 
-    def _waits(self) -> bool:
-        return must_wait(self._deps.get_state(), self._app)
+    def _must_wait(self) -> bool:
+        return must_wait_for_standby(self._deps.get_state(), self._app)
 
     # -- without a stream
 
-    async def _move_on(self) -> None:
+    async def _replace_stream(self) -> None:
         """End the recorded stream, open a new one if a mirror is eligible, and update whether commits wait."""
-        before, seen, state = self._last, await self._observe(NOBODY), self._deps.get_state()
+        before, seen, state = self._last, await self._observe(PLACEHOLDER_STANDBY), self._deps.get_state()
         if (database := state.databases.get(self._app)) is None:
             return
         hindrance = seen.obstacle or _describe_reload_error(seen)
         node_id, lack = ("", hindrance) if hindrance else self._choose_mirror()
-        wanted = NOBODY if self._waits() and not seen.obstacle else ""
+        wanted = PLACEHOLDER_STANDBY if self._must_wait() and not seen.obstacle else ""
         is_ours = seen.standby.startswith(PREFIX) or not seen.standby
-        self._note(seen, self._failure if lack == "paused" else lack or "a synchronous standby is starting")
+        self._update_status(seen, self._failure if lack == "paused" else lack or "a synchronous standby is starting")
         # An earlier ConfirmWalStream may still be in flight, so the local state alone cannot justify unblocking
         # commits.
         if node_id or database.stream is not None or (self._may_have_record and seen.standby not in ("", wanted)):
             attempt = await try_command(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id, node_id))
             self._may_have_record = bool(node_id) or not attempt.is_accepted
-            if not attempt.is_accepted and not needs_no_record(self._deps, self._app, attempt):
-                self._note(seen, f"the cluster cannot record the loss of the standby: {attempt.problem}")
+            if not attempt.is_accepted and not may_commit_without_record(self._deps, self._app, attempt):
+                self._update_status(seen, f"the cluster cannot record the loss of the standby: {attempt.problem}")
                 return
         if is_ours and seen.standby != wanted:
             await self._require(wanted, seen)
@@ -266,22 +272,24 @@ class Confirmation:
         lacks = {}
         for node_id in group.mirror_ids:
             link = self._deps.find_link(group.id, group.epoch, node_id)
-            is_fresh = link is not None and link.delivered is not None and now_s - link.delivered.at_s < _FRESH_S
-            if is_away(state, node_id):
+            is_fresh = (
+                link is not None and link.delivered is not None and now_s - link.delivered.at_s < _MAX_ROUND_AGE_S
+            )
+            if is_lost_or_removed(state, node_id):
                 lacks[node_id] = f"node {node_id}, which has the replica, is down"
             elif link is not None and link.problem:
                 lacks[node_id] = f"the replica is lagging: {link.problem}"
-            elif not is_fresh and not self._waits():
+            elif not is_fresh and not self._must_wait():
                 lacks[node_id] = f"the replica on node {node_id} has not caught up yet"
             elif node_id == but or now_s < self._again_at_s.get(node_id, -math.inf):
                 lacks[node_id] = "paused"
         # Databases whose volumes fail over together need the same mirror.
-        taken = map_confirmers(state, group).values()
+        taken = map_synchronous_nodes(state, group).values()
         fit = sorted(
             (
                 node_id not in taken,
                 is_damaged(state, group.keys, node_id),
-                is_foreign(state, group.writer, node_id),
+                has_different_architecture(state, group.writer, node_id),
                 node_id,
             )
             for node_id in group.mirror_ids
@@ -289,7 +297,7 @@ class Confirmation:
         )
         return (fit[0][-1], "") if fit else ("", min(lacks.values()))
 
-    def _note(self, seen: Progress, problem: str, stream: WalStream | None = None) -> None:
+    def _update_status(self, seen: ReplicationProgress, problem: str, stream: WalStream | None = None) -> None:
         receiver = seen.receiver if stream is not None else None
         is_confirmed = receiver is not None and receiver.is_synchronous and not problem
         self.status = ServerStatus(
@@ -309,7 +317,7 @@ class Confirmation:
                 await self._watch(stream, nursery)
                 nursery.cancel_scope.cancel()
         except* (_GivenUp, VolumeError, QueryFailed) as errors:
-            reason = describe_first(errors)
+            reason = describe_first_error(errors)
             self._failure = f"node {stream.node_id} cannot be the synchronous standby: {reason}"
             log.warning("wal_stream_given_up", app=self._app, node=stream.node_id, reason=reason)
             pauses = self._pauses.setdefault(stream.node_id, Backoff(first_s=_FIRST_PAUSE_S, last_s=_LAST_PAUSE_S))
@@ -323,7 +331,7 @@ class Confirmation:
         moved_s, started_s = trio.current_time(), -math.inf
         has_streamed, self._is_confirming = stream.is_confirmed, False
         positions: deque[tuple[float, int]] = deque()
-        stored = Waiters()
+        stored = WaitingCommits()
         nursery.start_soon(self._trim, stream, positions)
         while (current := self._find_stream()) is not None and current.id == stream.id:
             asked_s, seen = trio.current_time(), await self._observe(name)
@@ -335,12 +343,12 @@ class Confirmation:
             await self._acknowledge_stored(stored, before or seen, seen)
             if not positions or seen.position - positions[-1][1] >= _TRIM_BYTES:
                 positions.append((trio.current_time(), seen.position))
-            if seen.position - positions[0][1] > _MOST_UNTRIMMED_BYTES:
+            if seen.position - positions[0][1] > _MAX_UNTRIMMED_BYTES:
                 raise _GivenUp("its standby is too far behind")
-            if _has_moved(before, seen, farthest) or self._is_awaited(stream):
+            if _has_progressed(before, seen, farthest) or self._is_awaited(stream):
                 moved_s = trio.current_time()
             is_patient = not seen.standby or (not has_streamed and self._is_last_resort(stream))
-            if asked_s - moved_s > (_START_S if is_patient else STALL_S):
+            if asked_s - moved_s > (_RECEIVER_START_TIMEOUT_S if is_patient else STALL_S):
                 raise _GivenUp("its WAL receiver does not respond")
             if receiver is None and started_s < moved_s and not self._is_awaited(stream):
                 started_s = trio.current_time()
@@ -353,12 +361,14 @@ class Confirmation:
                 elif receiver.is_synchronous and not current.is_confirmed and self._may_confirm():
                     self._is_confirming = True
                     nursery.start_soon(self._confirm, stream)
-            self._note(seen, self._explain_waiting(stream, seen), stream)
+            self._update_status(seen, self._explain_waiting(stream, seen), stream)
             before, farthest = seen, max(farthest, 0 if receiver is None else receiver.flushed)
             is_calm = current.is_confirmed and receiver is not None and asked_s - self._applied_s > _APPLY_S
             await trio.sleep(_TICK_S if is_calm else _QUICK_TICK_S)
 
-    async def _acknowledge_stored(self, stored: Waiters, before: Progress, seen: Progress) -> None:
+    async def _acknowledge_stored(
+        self, stored: WaitingCommits, before: ReplicationProgress, seen: ReplicationProgress
+    ) -> None:
         """Unblock the commits whose WAL the receiver has flushed.
 
         With `remote_apply`, they would wait forever, because the receiver never replays WAL.
@@ -378,7 +388,7 @@ class Confirmation:
             not self._is_confirming and self._app in state.databases and may_confirm(state, state.databases[self._app])
         )
 
-    def _explain_waiting(self, stream: WalStream, seen: Progress) -> str:
+    def _explain_waiting(self, stream: WalStream, seen: ReplicationProgress) -> str:
         if self._is_awaited(stream):
             return f"node {stream.node_id}, which has the replica, is down"
         return "" if seen.receiver and seen.receiver.is_synchronous else "a synchronous standby is starting"
@@ -388,11 +398,11 @@ class Confirmation:
 
         In that case the stream is kept, so that the node remains eligible for failover.
         """
-        return is_away(self._deps.get_state(), stream.node_id) and self._is_last_resort(stream)
+        return is_lost_or_removed(self._deps.get_state(), stream.node_id) and self._is_last_resort(stream)
 
     def _is_last_resort(self, stream: WalStream) -> bool:
         """Return whether commits would stay blocked without this stream, because no other mirror can replace it."""
-        return self._waits() and not self._choose_mirror(but=stream.node_id)[0]
+        return self._must_wait() and not self._choose_mirror(but=stream.node_id)[0]
 
     async def _confirm(self, stream: WalStream) -> None:
         await self._server.settle()
@@ -443,11 +453,11 @@ class Confirmation:
                 positions.popleft()
 
 
-def _describe_reload_error(seen: Progress) -> str:
+def _describe_reload_error(seen: ReplicationProgress) -> str:
     return seen.reload_error and f"the server cannot reload its settings: {seen.reload_error}"
 
 
-def _has_moved(before: Progress | None, seen: Progress, farthest: int) -> bool:
+def _has_progressed(before: ReplicationProgress | None, seen: ReplicationProgress, farthest: int) -> bool:
     """Return whether the receiver has replied since `before`, and has caught up or flushed past `farthest`."""
     if seen.receiver is None or before is None:
         return False

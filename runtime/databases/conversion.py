@@ -27,15 +27,15 @@ from consensus.model.database import DataFacts, ServerImage
 from consensus.model.namespace import short
 from consensus.queries.databases import apply_server_image, find_data_mount
 from runtime.databases.first_start import read_copy_digest
-from runtime.databases.rehearsal import Rehearsals, StartFailed
+from runtime.databases.rehearsal import DryRuns, StartFailed
 from runtime.databases.versions import locate_in_volume
-from runtime.databases.workbench import ROOT, Bench, Workbench, locate, mount_copy
+from runtime.databases.workbench import ROOT, Workbench, WorkContainer, locate, mount_copy
 from runtime.volumes.data import VolumeData
 from runtime.volumes.results import DatabaseFailed
 
 _VERSION = re.compile(r"\(PostgreSQL\) ([0-9]+)")
-_MOST_LOSSES = 20
-_LONGEST_LOSS = 1000
+_MAX_LOSS_WARNINGS = 20
+_MAX_LOSS_WARNING_LENGTH = 1000
 
 
 class Layout(Struct, frozen=True):
@@ -78,7 +78,7 @@ class Conversion(Struct, frozen=True, kw_only=True):
     has_rows: bool = True
 
 
-class Converted(Struct, frozen=True, kw_only=True):
+class ConversionResult(Struct, frozen=True, kw_only=True):
     """The result of a conversion: a volume copy that holds the converted data.
 
     Attributes:
@@ -103,21 +103,27 @@ def parse_losses(output: str) -> list[str]:
     The lines contain user-chosen names, so they are made printable and limited in length and number.
     """
     lines = [
-        "".join(c if c.isprintable() else " " for c in line[:_LONGEST_LOSS]) for line in output.split("\n") if line
+        "".join(c if c.isprintable() else " " for c in line[:_MAX_LOSS_WARNING_LENGTH])
+        for line in output.split("\n")
+        if line
     ]
-    rest = len(lines) - _MOST_LOSSES
-    return lines if rest <= 0 else [*lines[:_MOST_LOSSES], f"There are {rest} more such warnings about other databases"]
+    rest = len(lines) - _MAX_LOSS_WARNINGS
+    return (
+        lines
+        if rest <= 0
+        else [*lines[:_MAX_LOSS_WARNINGS], f"There are {rest} more such warnings about other databases"]
+    )
 
 
 class Converter:
     """Runs major-version conversions in helper containers. All methods raise VolumeError."""
 
-    def __init__(self, data: VolumeData, workbench: Workbench, rehearsals: Rehearsals) -> None:
+    def __init__(self, data: VolumeData, workbench: Workbench, rehearsals: DryRuns) -> None:
         self._data = data
         self._workbench = workbench
         self._rehearsals = rehearsals
 
-    async def convert(self, job: Conversion) -> Converted:
+    async def convert(self, job: Conversion) -> ConversionResult:
         """Convert the data into a new volume copy, which the caller must then record in the cluster state.
 
         In a dry run, the copy has already been removed when this returns.
@@ -145,12 +151,12 @@ class Converter:
                 try:
                     owner = await self._load_as_service(job, new_spec, copy.name, new, variables)
                 except StartFailed as failure:
-                    warnings.append(await self._excuse(job, failure))
-                    owner = await _hand_to_server(new, target)
+                    warnings.append(await self._handle_start_failure(job, failure))
+                    owner = await _chown_to_server_user(new, target)
                     await new.run("load_alone", owner, **variables)
                 await new.run("assemble", ROOT, NEW=target, OWNER=owner)
             digest = await trio.to_thread.run_sync(read_copy_digest, name, Path(copy.path), layout.directory)
-        return Converted(
+        return ConversionResult(
             engine_name=copy.name, layout=layout, major=int(match[1]), warnings=tuple(warnings), control_digest=digest
         )
 
@@ -168,7 +174,7 @@ class Converter:
             yield owner
 
     async def _load_as_service(
-        self, job: Conversion, spec: AppSpec, engine_name: str, new: Bench, variables: dict[str, str]
+        self, job: Conversion, spec: AppSpec, engine_name: str, new: WorkContainer, variables: dict[str, str]
     ) -> str:
         """Load the dump inside the service's own container, and return the user that owns the loaded data.
 
@@ -178,17 +184,17 @@ class Converter:
             self._rehearsals.prepare(spec, job.data.volume, engine_name) as service,
             self._rehearsals.start(service, new, variables["NEW"], **variables) as bench,
         ):
-            owner = await _hand_to_server(new, variables["NEW"])
+            owner = await _chown_to_server_user(new, variables["NEW"])
             await bench.run("load_as_service", owner)
         return owner
 
-    async def _excuse(self, job: Conversion, failure: StartFailed) -> str:
+    async def _handle_start_failure(self, job: Conversion, failure: StartFailed) -> str:
         """Handle a failed test start of the new image.
 
         Returns a warning if the current image also fails to start in isolation, since the test then proves nothing.
         Otherwise raises DatabaseFailed.
         """
-        if failure.is_bad_configuration or await self._can_rehearse(job):
+        if failure.is_bad_configuration or await self._can_start_old_image(job):
             advice = "Change the service so that both versions accept it, and deploy that first"
             raise DatabaseFailed(f"the service does not start with {job.to.image}: {failure}. {advice}") from failure
         return (
@@ -196,7 +202,7 @@ class Converter:
             f" neither version starts without its network, sidecars and init containers: {failure}"
         )
 
-    async def _can_rehearse(self, job: Conversion) -> bool:
+    async def _can_start_old_image(self, job: Conversion) -> bool:
         name = job.data.volume
         async with (
             self._data.drafting(name, name, is_clone=True, is_kept=False) as copy,
@@ -211,7 +217,7 @@ class Converter:
                 return False
 
 
-async def _hand_to_server(bench: Bench, target: str) -> str:
+async def _chown_to_server_user(bench: WorkContainer, target: str) -> str:
     """Chown the PostgreSQL cluster used for the load to the owner of `target`, and return that user.
 
     The image's entrypoint has chosen the owner of `target`.

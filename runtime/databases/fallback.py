@@ -19,14 +19,14 @@ from msgspec.structs import replace
 from consensus.commands import OpenWalStream, UnconfirmWalStream
 from consensus.log.features import OBSERVED_DATABASES
 from consensus.replica.attempts import try_command
-from runtime.databases.confirmation import STALL_S, RecordDeps, must_wait, needs_no_record
-from runtime.databases.postmaster import Sighting
+from runtime.databases.confirmation import STALL_S, RecordDeps, may_commit_without_record, must_wait_for_standby
+from runtime.databases.postmaster import ObservedServer
 from runtime.databases.services import ServerStatus
-from runtime.databases.waiters import Waiters
+from runtime.databases.waiters import WaitingCommits
 
 log = structlog.get_logger()
 
-LOGIN_S = 20.0
+LOGIN_TIMEOUT_S = 20.0
 """How long a SQL login may take while no commit is blocked, e.g. after a daemon restart on a busy machine."""
 
 Cause = Literal["connecting", "failed", "unfit"]
@@ -38,7 +38,7 @@ synchronous replication.
 class ServerProcess(Protocol):
     """The methods of `Postmaster` that this module needs."""
 
-    async def inspect(self) -> Sighting | None: ...
+    async def inspect(self) -> ObservedServer | None: ...
     async def release(self) -> None: ...
 
 
@@ -56,7 +56,7 @@ class Fallback:
         self, app: str, process: ServerProcess, deps: RecordDeps, has_engine: Callable[[], Awaitable[bool]]
     ) -> None:
         self.status: ServerStatus | None = None
-        self.waiters = Waiters()
+        self.waiters = WaitingCommits()
         self._app = app
         self._process = process
         self._deps = deps
@@ -77,7 +77,7 @@ class Fallback:
         self._serving_s = min(self._serving_s, trio.current_time())
         if self.status is None and not await self._is_due(cause):
             return
-        waits = cause != "unfit" and must_wait(self._deps.get_state(), self._app)
+        waits = cause != "unfit" and must_wait_for_standby(self._deps.get_state(), self._app)
         failure = await (self._unconfirm() if waits else self._release(seen))
         self.status = ServerStatus(commits="alone", problem=f"{problem}; {failure}" if failure else problem)
         if seen.names_receiver and (waits or failure):
@@ -86,7 +86,7 @@ class Fallback:
     async def _is_due(self, cause: Cause) -> bool:
         if cause == "unfit" or self.waiters.longest_s >= STALL_S:
             return True
-        if cause == "connecting" and trio.current_time() - self._serving_s < LOGIN_S:
+        if cause == "connecting" and trio.current_time() - self._serving_s < LOGIN_TIMEOUT_S:
             return False
         # A node that has lost its container engine is failed over, which needs the standby to stay confirmed.
         return await self._has_engine()
@@ -107,12 +107,12 @@ class Fallback:
 
     async def _end_stream(self) -> str:
         attempt = await try_command(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id))
-        if attempt.is_accepted or needs_no_record(self._deps, self._app, attempt):
+        if attempt.is_accepted or may_commit_without_record(self._deps, self._app, attempt):
             self._is_ended = attempt.is_answered
             return ""
         return f"the cluster cannot record that: {attempt.problem}"
 
-    async def _release(self, seen: Sighting) -> str:
+    async def _release(self, seen: ObservedServer) -> str:
         """End the stream and stop commits from waiting for a standby. Returns an error message, or "" on success."""
         database = self._deps.get_state().databases.get(self._app)
         # An earlier ConfirmWalStream may still be in flight, so the local state alone cannot justify unblocking

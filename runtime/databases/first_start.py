@@ -19,7 +19,7 @@ from runtime.volumes import browsing
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
 
-START_S = 300.0
+START_TIMEOUT_S = 300.0
 """How long the replica may take to start serving. Its image is already on the node, and its data needs no recovery."""
 _CONTROL_FILE = "global/pg_control"
 _CONTROL_BYTES = 8192
@@ -27,7 +27,9 @@ _CONTROL_BYTES = 8192
 Verdict = Literal["wait", "serving", "stopped", "unhealthy", "failed"]
 
 
-def judge_start(tasks: Sequence[Task], *, is_stopped: bool, has_opened: bool | None, waited_s: float) -> Verdict:
+def evaluate_first_start(
+    tasks: Sequence[Task], *, is_stopped: bool, has_opened: bool | None, waited_s: float
+) -> Verdict:
     """Evaluate the first start of the upgraded server. Has no side effects.
 
     Args:
@@ -41,7 +43,7 @@ def judge_start(tasks: Sequence[Task], *, is_stopped: bool, has_opened: bool | N
         return "serving"
     statuses = [task.status for task in tasks]
     has_failed = any(each.state.terminal or each.restart_count or each.health is Health.UNHEALTHY for each in statuses)
-    if waited_s < START_S and (has_opened is None or not has_failed):
+    if waited_s < START_TIMEOUT_S and (has_opened is None or not has_failed):
         return "wait"
     return "failed" if has_opened is False else "unhealthy"
 

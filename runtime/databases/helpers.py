@@ -17,7 +17,7 @@ from runtime.engine.errors import ContainerNotFound
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 
 
-class Helpers:
+class HelperContainers:
     """Starts and removes helper containers, each identified by a caller-chosen key. All methods raise EngineError."""
 
     def __init__(self, engine: Engine, pulls: ImagePulls, cluster_id: str, node_id: str) -> None:

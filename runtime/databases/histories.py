@@ -16,7 +16,7 @@ from msgspec import Struct
 from runtime.databases.catalog import BaseFacts, History
 from runtime.databases.positions import Timeline
 
-NEW_S = 86400.0
+PLACEHOLDER_MAX_AGE_S = 86400.0
 """How long a newly created database is treated as a possible placeholder for data not yet restored."""
 SLACK_S = 60.0
 """The tolerance when comparing the end times of two archives of the same data, or the clocks of two clusters."""
@@ -43,7 +43,7 @@ class Span(Struct, frozen=True, kw_only=True):
     facts: BaseFacts | None = None
 
 
-class Choice(Struct, frozen=True):
+class HistoryChoice(Struct, frozen=True):
     """The history chosen for a restore.
 
     Attributes:
@@ -56,7 +56,7 @@ class Choice(Struct, frozen=True):
     passed_over: str = ""
 
 
-class _Past:
+class _HistorySummary:
     """A summary of one history, merged from its spans in all backup schedules."""
 
     def __init__(self, spans: Sequence[Span]) -> None:
@@ -75,7 +75,7 @@ def _read_creation_s(system: str) -> int:
     return int(system) >> 32
 
 
-def _map_lineages(pasts: Sequence[_Past]) -> dict[str, str]:
+def _map_lineages(pasts: Sequence[_HistorySummary]) -> dict[str, str]:
     """Map each PostgreSQL system identifier to the first one of its lineage. An upgrade creates a new identifier."""
     roots: dict[str, str] = {}
     for past in sorted(pasts, key=lambda each: each.first_s):
@@ -86,7 +86,7 @@ def _map_lineages(pasts: Sequence[_Past]) -> dict[str, str]:
     return roots
 
 
-def choose_history(spans: Iterable[Span], *, has_data: bool, now_s: float) -> Choice | None:
+def choose_history(spans: Iterable[Span], *, has_data: bool, now_s: float) -> HistoryChoice | None:
     """Return the history with the newest real (not placeholder) data, or None if there are no spans.
 
     `has_data` says whether the volume's current data is still accessible, and so needs no recovery.
@@ -94,35 +94,39 @@ def choose_history(spans: Iterable[Span], *, has_data: bool, now_s: float) -> Ch
     by_id: dict[str, list[Span]] = {}
     for span in spans:
         by_id.setdefault(span.history.id, []).append(span)
-    pasts = [_Past(each) for each in by_id.values()]
+    pasts = [_HistorySummary(each) for each in by_id.values()]
     return _choose(pasts, _map_lineages(pasts), has_data, now_s) if pasts else None
 
 
-def _choose(pasts: Sequence[_Past], lineages: dict[str, str], has_data: bool, now_s: float) -> Choice:
+def _choose(pasts: Sequence[_HistorySummary], lineages: dict[str, str], has_data: bool, now_s: float) -> HistoryChoice:
     top = max(pasts, key=lambda each: (each.is_present, each.last_s, each.id))
     created_s = _read_creation_s(lineages[top.system])
     related = [each for each in pasts if lineages[each.system] == lineages[top.system] and each is not top]
     others = [each for each in pasts if lineages[each.system] != lineages[top.system]]
     is_live = top.is_present and has_data
     if rival := max((each for each in others if each.first_s < created_s), key=lambda each: each.last_s, default=None):
-        is_new = now_s - created_s < NEW_S
+        is_new = now_s - created_s < PLACEHOLDER_MAX_AGE_S
         if is_new and is_live:
             choice = _choose(others, lineages, has_data, now_s)
-            return Choice(choice.history, choice.doubt, passed_over=top.id)
+            return HistoryChoice(choice.history, choice.doubt, passed_over=top.id)
         if is_new or (top.size_bytes is not None and top.size_bytes <= (rival.size_bytes or 0)):
-            return Choice(top.id, f"history {top.id} began as an empty database, maybe only to replace {rival.id}")
-    if is_live and now_s - top.first_s < NEW_S and (previous := _find_rewound(top, related)):
-        return Choice(
+            return HistoryChoice(
+                top.id, f"history {top.id} began as an empty database, maybe only to replace {rival.id}"
+            )
+    if is_live and now_s - top.first_s < PLACEHOLDER_MAX_AGE_S and (previous := _find_rewound(top, related)):
+        return HistoryChoice(
             top.id, f"history {top.id} began with a backup or a snapshot, and may lack commits of {previous.id}"
         )
     for other in () if top.is_present else related:
         overlap_s = min(top.last_s, other.last_s) - max(top.first_s, other.first_s)
-        if overlap_s > SLACK_S and top.last_s - other.last_s < NEW_S:
-            return Choice(top.id, f"two servers have written the histories {top.id} and {other.id} at the same time")
-    return Choice(top.id)
+        if overlap_s > SLACK_S and top.last_s - other.last_s < PLACEHOLDER_MAX_AGE_S:
+            return HistoryChoice(
+                top.id, f"two servers have written the histories {top.id} and {other.id} at the same time"
+            )
+    return HistoryChoice(top.id)
 
 
-def _find_rewound(top: _Past, related: Sequence[_Past]) -> _Past | None:
+def _find_rewound(top: _HistorySummary, related: Sequence[_HistorySummary]) -> _HistorySummary | None:
     """Return the history preceding `top` if `top` began from older files of that history, without its WAL.
 
     A restore from the archive starts a new timeline, and undoing it returns to the timeline of an earlier history.

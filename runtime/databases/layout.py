@@ -15,12 +15,12 @@ from pathlib import Path
 from runtime.volumes import browsing
 from runtime.volumes.results import PathMissing, PathRefused
 
-_NEEDED = re.compile(
+_REQUIRED_ENTRIES = re.compile(
     r"base|global|PG_VERSION|postgresql\.auto\.conf|pg_(commit_ts|logical|multixact|replslot|tblspc|twophase|wal|xact)"
 )
 """The entries that recovery needs. The server empties its other directories at each start, or after a crash."""
 _TEMPORARY = "pgsql_tmp"
-_DEEPEST = 3
+_MAX_DEPTH = 3
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
@@ -31,7 +31,10 @@ def explain_layout(seen: Path, volume: Path, directory: str) -> str:
     """
     elsewhere = "its data directory is not in the volume: a symbolic link or another mount points elsewhere"
     try:
-        with browsing.enter(seen, []) as own, browsing.enter(volume, browsing.split_path(directory)) as stored:
+        with (
+            browsing.open_directory(seen, []) as own,
+            browsing.open_directory(volume, browsing.split_path(directory)) as stored,
+        ):
             return _compare(own, stored, []) if os.path.sameopenfile(own, stored) else elsewhere
     except (PathMissing, PathRefused):
         return elsewhere
@@ -43,7 +46,7 @@ def _compare(own: int, stored: int, names: list[str]) -> str:
     with os.scandir(own) as entries:
         found = sorted(each.name for each in entries if not (has_tables and each.is_file(follow_symlinks=False)))
     for name in found:
-        if name == _TEMPORARY or not (names or _NEEDED.fullmatch(name)):
+        if name == _TEMPORARY or not (names or _REQUIRED_ENTRIES.fullmatch(name)):
             continue
         # The server creates and removes files meanwhile.
         with suppress(FileNotFoundError):
@@ -61,7 +64,7 @@ def _compare_entry(own: int, stored: int, names: list[str]) -> str:
     if is_hidden or before.st_dev != os.fstat(own).st_dev:
         return f"{path} in its data directory is a separate mount or subvolume, and must be in the same volume"
     # The links in pg_tblspc belong to tablespaces, which are detected by querying the server instead.
-    if not stat.S_ISDIR(before.st_mode) or name == "pg_tblspc" or len(names) == _DEEPEST:
+    if not stat.S_ISDIR(before.st_mode) or name == "pg_tblspc" or len(names) == _MAX_DEPTH:
         return ""
     with ExitStack() as stack:
         folders = []

@@ -19,18 +19,18 @@ from consensus.model.backup import BackupSchedule
 from consensus.model.task import Task, TaskState
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import find_stream, list_volume_databases
-from consensus.replica.state_machine import Written
+from consensus.replica.state_machine import WrittenRows
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime.data_mounts.delivery import DataDelivery
 from runtime.databases.archiver import Archiver
 from runtime.databases.conversion import Converter
-from runtime.databases.helpers import Helpers
-from runtime.databases.receivers import Receivers
-from runtime.databases.rehearsal import Rehearsals
+from runtime.databases.helpers import HelperContainers
+from runtime.databases.receivers import WalReceivers
+from runtime.databases.rehearsal import DryRuns
 from runtime.databases.restore import Restorer
 from runtime.databases.restore_losses import list_losses
-from runtime.databases.server import Moment
+from runtime.databases.server import WalClockReading
 from runtime.databases.services import (
     RANGES,
     RECEIVE,
@@ -45,7 +45,7 @@ from runtime.databases.services import (
 from runtime.databases.session import open_session
 from runtime.databases.upgrade import Upgrader
 from runtime.databases.verification import CheckBackup, verify_archive
-from runtime.databases.watch import ServerWatch, WatchDeps
+from runtime.databases.watch import ServerSupervisor, SupervisorDeps
 from runtime.databases.workbench import Workbench
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.data import VolumeData
@@ -55,23 +55,23 @@ from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
-_CLEAN_AGAIN_S = 5.0
+_CLEANUP_RETRY_S = 5.0
 
 
-class _Witness:
-    """A `SnapshotWitness` that registers a volume backup as a base backup with a server's WAL archiver."""
+class _BaseBackupWitness:
+    """A `SnapshotObserver` that registers a volume backup as a base backup with a server's WAL archiver."""
 
-    def __init__(self, archiver: Archiver, before: Moment) -> None:
+    def __init__(self, archiver: Archiver, before: WalClockReading) -> None:
         self._archiver = archiver
         self._before = before
-        self._after: Moment | None = None
+        self._after: WalClockReading | None = None
         self._size_bytes: int | None = None
 
-    async def note_snapshot(self) -> None:
+    async def record_snapshot(self) -> None:
         self._after = await self._archiver.read_moment()
         self._size_bytes = await self._archiver.measure_size()
 
-    def note_stored(self, number: int) -> None:
+    def on_stored(self, number: int) -> None:
         if self._after is not None:
             self._archiver.add_base(self._before, self._after, number, self._size_bytes)
 
@@ -85,8 +85,8 @@ class NodeDatabases:
 
     def __init__(
         self,
-        deps: WatchDeps,
-        helpers: Helpers,
+        deps: SupervisorDeps,
+        helpers: HelperContainers,
         data: VolumeData,
         volumes: VolumeProvider,
         delivery: DataDelivery,
@@ -98,18 +98,18 @@ class NodeDatabases:
         self._fsm = fsm = deps.fsm
         self._node_id = node_id = deps.nodes.node_id
         self._caught_up = caught_up
-        self._watches: dict[str, tuple[Hashable, ServerWatch]] = {}
+        self._watches: dict[str, tuple[Hashable, ServerSupervisor]] = {}
         self.workbench = Workbench(helpers, data_dir.absolute() / "database-work")
-        converter = Converter(data, self.workbench, Rehearsals(deps.engine, self.workbench, volumes, delivery))
+        converter = Converter(data, self.workbench, DryRuns(deps.engine, self.workbench, volumes, delivery))
         self._upgrader = Upgrader(node_id, fsm, deps.proposer, deps.engine, data, store.pool, converter)
-        self.receivers = Receivers(node_id, data_dir.absolute() / "wal", lambda: fsm.state, helpers, store)
+        self.receivers = WalReceivers(node_id, data_dir.absolute() / "wal", lambda: fsm.state, helpers, store)
         self._restorer = Restorer(lambda: fsm.state, deps.open_archive, data, self.workbench, self._find_archivers)
         deps.nodes.serve(STATUS, self._report)
         deps.nodes.serve(RANGES, self._restorer.list_ranges)
         deps.nodes.serve(RESTORE, self._restore)
         deps.nodes.serve(RECEIVE, self.receivers.receive)
         deps.nodes.serve(TRIM, self.receivers.trim)
-        deps.nodes.serve(WHOLE, self.receivers.list_whole)
+        deps.nodes.serve(WHOLE, self.receivers.list_complete)
 
     async def _report(self, apps: list[str]) -> dict[str, ServerStatus]:
         return {app: self._watches[app][1].status for app in apps if app in self._watches}
@@ -124,7 +124,7 @@ class NodeDatabases:
     def _find_archivers(self, app: str) -> dict[str, Archiver]:
         return self._watches[app][1].archiving.archivers if app in self._watches else {}
 
-    async def find_witness(self, volume: str, schedule: str) -> _Witness | None:
+    async def find_witness(self, volume: str, schedule: str) -> _BaseBackupWitness | None:
         """Return a snapshot hook that registers the schedule's next backup as a PostgreSQL base backup.
 
         Returns None if no running server archives WAL to that schedule.
@@ -132,7 +132,7 @@ class NodeDatabases:
         for database in list_volume_databases(self._fsm.state, volume):
             archiver = self._find_archivers(database.app).get(schedule)
             if archiver is not None and (before := await archiver.read_moment()) is not None:
-                return _Witness(archiver, before)
+                return _BaseBackupWitness(archiver, before)
         return None
 
     async def verify_archive(self, schedule: BackupSchedule, check_backup: CheckBackup) -> None:
@@ -154,7 +154,7 @@ class NodeDatabases:
         """
         changed = trio.Event()
 
-        def note_entry(rows: Written | None) -> None:
+        def note_entry(rows: WrittenRows | None) -> None:
             if rows is None or any(self._is_concerned(table, key) for table, key in rows):
                 changed.set()
 
@@ -185,7 +185,7 @@ class NodeDatabases:
         for task, engine_id in self._list_servers(state):
             run, spec = (engine_id, task.status.restart_count), state.specs[task.app, task.revision]
             is_same = task.app in earlier and earlier[task.app][0] == run
-            watch = earlier[task.app][1] if is_same else ServerWatch(task, spec, engine_id, self._deps)
+            watch = earlier[task.app][1] if is_same else ServerSupervisor(task, spec, engine_id, self._deps)
             self._watches[task.app], wanted[watch] = (run, watch), (f"database {task.app}", watch.run)
         streams = []
         for database in state.databases.values():
@@ -198,11 +198,11 @@ class NodeDatabases:
                 and upgrade.is_active
                 and not upgrade.waits
             ):
-                work = partial(self._when_current, partial(self._upgrader.run, database.app, data, upgrade))
+                work = partial(self._run_when_caught_up, partial(self._upgrader.run, database.app, data, upgrade))
                 wanted[upgrade.id, upgrade.stage, copy.engine_name] = f"upgrade of database {database.app}", work
             if (stream := find_stream(state, database)) is not None and stream.node_id == self._node_id:
                 streams.append(stream.id)
-        wanted[frozenset(streams)] = "received WAL", partial(self._when_current, self._clean)
+        wanted[frozenset(streams)] = "received WAL", partial(self._run_when_caught_up, self._clean)
         return wanted
 
     def _list_servers(self, state: State) -> Iterator[tuple[Task, str]]:
@@ -215,22 +215,22 @@ class NodeDatabases:
                 if task.node_id == self._node_id and is_running and is_server and task.status.engine_id is not None:
                     yield task, task.status.engine_id
 
-    async def _when_current(self, work: Work) -> None:
+    async def _run_when_caught_up(self, work: Work) -> None:
         await self._caught_up()
         await work()
 
     async def _clean(self) -> None:
-        await _repeat(self.receivers.clean, "received_wal_not_cleaned")
+        await _retry_until_done(self.receivers.clean, "received_wal_not_cleaned")
 
     async def _clear(self) -> None:
         async def clear() -> bool:
             await self.workbench.clear()
             return True
 
-        await _repeat(clear, "database_work_not_cleared")
+        await _retry_until_done(clear, "database_work_not_cleared")
 
 
-async def _repeat(attempt: Callable[[], Awaitable[bool]], event: str) -> None:
+async def _retry_until_done(attempt: Callable[[], Awaitable[bool]], event: str) -> None:
     """Call `attempt` until it returns True."""
     while True:
         try:
@@ -238,4 +238,4 @@ async def _repeat(attempt: Callable[[], Awaitable[bool]], event: str) -> None:
                 return
         except VolumeError as error:
             log.warning(event, reason=str(error))
-        await trio.sleep(_CLEAN_AGAIN_S)
+        await trio.sleep(_CLEANUP_RETRY_S)

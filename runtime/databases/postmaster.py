@@ -23,7 +23,7 @@ from runtime.volumes import browsing
 from runtime.volumes.results import PathMissing, PathRefused
 
 _SAME_START_S = 60.0
-_LONGEST_FILE_BYTES = 1 << 20
+_MAX_FILE_BYTES = 1 << 20
 _WAITING = re.compile(r" waiting for [0-9A-F]+/[0-9A-F]+\s*$")
 """The end of the title of a process whose commit waits for a standby."""
 _STANDBY = re.compile(rf"^synchronous_standby_names = '{settings.PREFIX}".encode(), re.MULTILINE)
@@ -31,7 +31,7 @@ _STATUS_LINE = 7
 _GONE = (psutil.Error, OSError, PathMissing, PathRefused)
 
 
-class Sighting(Struct, frozen=True, kw_only=True):
+class ObservedServer(Struct, frozen=True, kw_only=True):
     """The state of a server that accepts clients, as observed through /proc.
 
     Attributes:
@@ -77,7 +77,7 @@ class Postmaster:
         """Return the data directory's path inside the container, or "" if the server process is not found."""
         return await trio.to_thread.run_sync(self._name_directory)
 
-    async def inspect(self) -> Sighting | None:
+    async def inspect(self) -> ObservedServer | None:
         """Return the server's observed state, or None if it is not found or does not accept clients."""
         return await trio.to_thread.run_sync(self._inspect)
 
@@ -100,14 +100,16 @@ class Postmaster:
                 return "/" + os.path.relpath(_locate(process).readlink(), os.readlink(f"/proc/{process.pid}/root"))
         return ""
 
-    def _inspect(self) -> Sighting | None:
+    def _inspect(self) -> ObservedServer | None:
         if (process := self._find()) is None:
             return None
         try:
             if _read(process, "postmaster.pid").splitlines()[_STATUS_LINE:][:1] != [b"ready   "]:
                 return None
-            names_receiver = any(_STANDBY.search(_read(process, name)) for name in (settings.OWN, settings.AUTOMATIC))
-            return Sighting(names_receiver=names_receiver, waiters=frozenset(_list_waiters(process)))
+            names_receiver = any(
+                _STANDBY.search(_read(process, name)) for name in (settings.HIVEMIND_CONF, settings.AUTO_CONF)
+            )
+            return ObservedServer(names_receiver=names_receiver, waiters=frozenset(_list_waiters(process)))
         except _GONE:
             return None
 
@@ -115,10 +117,10 @@ class Postmaster:
         if (process := self._find()) is None:
             raise ProcessLookupError("the server has stopped")
         # After ALTER SYSTEM, the second file has the setting too.
-        for name in (settings.OWN, settings.AUTOMATIC):
+        for name in (settings.HIVEMIND_CONF, settings.AUTO_CONF):
             with suppress(PathMissing, PathRefused), _open(process, name, os.O_RDWR) as file:
                 # One byte makes the line a comment, so the file is valid at all times and keeps its owner.
-                for match in _STANDBY.finditer(os.pread(file, _LONGEST_FILE_BYTES, 0)):
+                for match in _STANDBY.finditer(os.pread(file, _MAX_FILE_BYTES, 0)):
                     os.pwrite(file, b"#", match.start())
                 os.fsync(file)
         try:
@@ -138,7 +140,7 @@ def _locate(process: psutil.Process) -> Path:
 
 @contextmanager
 def _open(process: psutil.Process, name: str, flags: int) -> Iterator[int]:
-    with browsing.enter(_locate(process), []) as folder:
+    with browsing.open_directory(_locate(process), []) as folder:
         file = browsing.open_regular(folder, name, name, flags)
     try:
         yield file
@@ -149,7 +151,7 @@ def _open(process: psutil.Process, name: str, flags: int) -> Iterator[int]:
 def _read(process: psutil.Process, name: str) -> bytes:
     """Read a file in the data directory. Returns empty bytes if there is no such regular file."""
     with suppress(PathMissing, PathRefused), _open(process, name, os.O_RDONLY) as file:
-        return os.pread(file, _LONGEST_FILE_BYTES, 0)
+        return os.pread(file, _MAX_FILE_BYTES, 0)
     return b""
 
 

@@ -145,12 +145,12 @@ def explain_incomplete(found: Configuration) -> str:
     return found.tablespace and f"it has the tablespace {found.tablespace}, and tablespaces are not supported"
 
 
-def explain_obstacle(found: Configuration) -> str:
+def explain_standby_blocker(found: Configuration) -> str:
     """Return why the configuration rules out a reliable synchronous standby, or "" if it does not."""
-    return explain_no_slots(found) or explain_incomplete(found) or next(_list_obstacles(found), "")
+    return explain_no_slots(found) or explain_incomplete(found) or next(_list_standby_blockers(found), "")
 
 
-def _list_obstacles(found: Configuration) -> Iterator[str]:
+def _list_standby_blockers(found: Configuration) -> Iterator[str]:
     for name, (is_unsafe, demand) in _RULES.items():
         for value, place in found.list_values(name):
             # The command line takes precedence over the file in which the daemon names its receiver.

@@ -2,7 +2,7 @@
 
 The received WAL is kept until this node's replica of the database's volume contains it too:
 
-    <data-dir>/wal/STREAM/about.json   the stream's metadata, a `_Folder`
+    <data-dir>/wal/STREAM/about.json   the stream's metadata, a `_StreamMetadata`
     <data-dir>/wal/STREAM/segments     the output of `pg_receivewal`; outside the btrfs pool, whose `fsync` is slow
     <data-dir>/wal/STREAM/socket       the Unix socket that `pg_receivewal` connects to
 
@@ -35,11 +35,11 @@ from consensus.store import lookups
 from consensus.store.state import State
 from runtime.databases import replay
 from runtime.databases.confirmation import name_standby
-from runtime.databases.helpers import Helpers
+from runtime.databases.helpers import HelperContainers
 from runtime.databases.positions import locate_segment
 from runtime.databases.server import STREAM_SLOTS
 from runtime.databases.services import ReceiveRequest, TrimRequest
-from runtime.databases.session import describe_first
+from runtime.databases.session import describe_first_error
 from runtime.databases.settings import ROLE
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.engine.errors import EngineError
@@ -53,17 +53,17 @@ from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
 log = structlog.get_logger()
 
 _NOBODY = 65534
-_ABOUT, _SEGMENTS, _SOCKET = "about.json", "segments", "socket"
+_METADATA_FILE, _SEGMENTS, _SOCKET = "about.json", "segments", "socket"
 _CONNECT_S = 3.0
 _LOG_IN_S = 15.0
-_HAS_BEGUN = b"starting log streaming"
+_STARTED_LOG_LINE = b"starting log streaming"
 _RELAY = "exec 3<&0; (cat <&3; kill 0) & (cat <&1 >&3; kill 0) &"
 """A shell script that relays data in both directions between stdin and stdout, in the background, until either
 closes.
 """
 
 
-class _Folder(Struct, frozen=True, kw_only=True):
+class _StreamMetadata(Struct, frozen=True, kw_only=True):
     """The metadata stored in a WAL stream's folder.
 
     `key` and `epoch` identify the volume sync rounds that this WAL continues. `directory` is the data directory within
@@ -77,14 +77,14 @@ class _Folder(Struct, frozen=True, kw_only=True):
     segment_bytes: int
 
 
-class Receivers:
+class WalReceivers:
     """Manages this node's WAL receivers and their received WAL.
 
     All methods raise VolumeError. `get_state` returns the current state of this node's Raft replica.
     """
 
     def __init__(
-        self, node_id: str, root: Path, get_state: Callable[[], State], helpers: Helpers, store: MirrorStore
+        self, node_id: str, root: Path, get_state: Callable[[], State], helpers: HelperContainers, store: MirrorStore
     ) -> None:
         self._node_id = node_id
         self._root = root
@@ -104,12 +104,12 @@ class Receivers:
         stream = find_stream(state, state.databases[app]) if app in state.databases else None
         return stream if stream is not None and stream.node_id == self._node_id else None
 
-    def _list_folders(self) -> dict[str, _Folder]:
+    def _list_folders(self) -> dict[str, _StreamMetadata]:
         """Return the metadata of each stream that has WAL on this node, by stream id. Blocks."""
         found = {}
-        for path in self._root.glob(f"*/{_ABOUT}"):
+        for path in self._root.glob(f"*/{_METADATA_FILE}"):
             try:
-                found[path.parent.name] = msgspec.json.decode(path.read_bytes(), type=_Folder)
+                found[path.parent.name] = msgspec.json.decode(path.read_bytes(), type=_StreamMetadata)
             except FileNotFoundError:
                 continue
             except msgspec.DecodeError as error:
@@ -130,7 +130,7 @@ class Receivers:
         if task.node_id != group.writer:
             # The WAL of a former writer would replace commits that its successor has acknowledged.
             raise VolumeBusy(f"node {group.writer} writes the data, and this server is on node {task.node_id}")
-        about = _Folder(
+        about = _StreamMetadata(
             app=request.app,
             key=group.keys[database.data.volume],
             epoch=stream.epoch,
@@ -142,17 +142,19 @@ class Receivers:
                 await trio.to_thread.run_sync(self._prepare_folder, stream.id, about, request.resumes)
                 await self._connect(request, state.resolve_spec(task))
 
-    def _prepare_folder(self, stream_id: str, about: _Folder, resumes: bool) -> None:
+    def _prepare_folder(self, stream_id: str, about: _StreamMetadata, resumes: bool) -> None:
         folder = self._root / stream_id
         # Without its earlier files, a receiver would begin at the end of the WAL.
-        if resumes and not ((folder / _ABOUT).exists() and replay.is_unbroken(folder / _SEGMENTS, about.segment_bytes)):
+        if resumes and not (
+            (folder / _METADATA_FILE).exists() and replay.is_unbroken(folder / _SEGMENTS, about.segment_bytes)
+        ):
             raise VolumeNotHere("its received WAL is missing")
         self._root.mkdir(mode=0o700, exist_ok=True)
         for name in (_SEGMENTS, _SOCKET):
             (folder / name).mkdir(parents=True, exist_ok=True)
         (folder / _SOCKET).chmod(0o755)
         os.chown(folder / _SEGMENTS, _NOBODY, _NOBODY)
-        durable.write(folder / _ABOUT, msgspec.json.encode(about))
+        durable.write(folder / _METADATA_FILE, msgspec.json.encode(about))
         for parent in (self._root, self._root.parent):
             durable.sync_directory(parent)
 
@@ -165,7 +167,9 @@ class Receivers:
                 raise VolumeError(f"it cannot connect to the server at {request.address}")
             server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             await _listen(listener, folder / _SOCKET)
-            engine_id = await self._helpers.start(_name_helper(request.stream), spec, _describe(request, folder))
+            engine_id = await self._helpers.start(
+                _name_helper(request.stream), spec, _build_receiver_spec(request, folder)
+            )
             with trio.move_on_after(_LOG_IN_S):
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(_relay, listener, server)
@@ -181,7 +185,7 @@ class Receivers:
         last: list[bytes] = []
         async with self._helpers.engine.logs(engine_id, follow=True) as batches:
             async for lines in batches:
-                if any(_HAS_BEGUN in line.text for line in lines):
+                if any(_STARTED_LOG_LINE in line.text for line in lines):
                     return ""
                 last = [*last, *(line.text for line in lines)][-3:]
         return " ".join(b" ".join(last).decode(errors="replace").split())[:400] or "`pg_receivewal` has ended"
@@ -223,27 +227,27 @@ class Receivers:
                 await trio.to_thread.run_sync(btrfs.sync, volume)
                 self._replayed.add(volume)
 
-    def _require_confirmed(self, volume: str, folders: dict[str, _Folder]) -> None:
+    def _require_confirmed(self, volume: str, folders: dict[str, _StreamMetadata]) -> None:
         """Raise VolumeNotHere if an automatic failover relies on WAL that is missing."""
         state = self._get_state()
         for database in list_volume_databases(state, volume):
             stream, group = self._find_own_stream(database.app), find_data_group(state, database)
             if stream is None or group is None or group.failover is None or group.failover.ordered:
                 continue
-            if stream.is_confirmed and not self._is_whole(stream, folders):
+            if stream.is_confirmed and not self._is_gapless(stream, folders):
                 raise VolumeNotHere(f"node {self._node_id} has lost the last commits of database {short(database.app)}")
 
-    def _is_whole(self, stream: WalStream, folders: dict[str, _Folder]) -> bool:
+    def _is_gapless(self, stream: WalStream, folders: dict[str, _StreamMetadata]) -> bool:
         about = folders.get(stream.id)
         return about is not None and replay.is_unbroken(self._root / stream.id / _SEGMENTS, about.segment_bytes)
 
-    async def list_whole(self, _: None) -> list[str]:
+    async def list_complete(self, _: None) -> list[str]:
         """Handle the WHOLE peer call: list the databases whose received WAL on this node has no gaps."""
 
         def find() -> list[str]:
             folders = self._list_folders()
             streams = {about.app: self._find_own_stream(about.app) for about in folders.values()}
-            return sorted(app for app, stream in streams.items() if stream and self._is_whole(stream, folders))
+            return sorted(app for app, stream in streams.items() if stream and self._is_gapless(stream, folders))
 
         with _translate_errors():
             return await trio.to_thread.run_sync(find)
@@ -260,7 +264,7 @@ class Receivers:
                     is_done &= await self._retire(stream_id, about)
         return is_done
 
-    async def _retire(self, stream_id: str, about: _Folder) -> bool:
+    async def _retire(self, stream_id: str, about: _StreamMetadata) -> bool:
         async with self._lock(stream_id):
             if stream_id not in self._stopped_s:
                 await self._helpers.remove(_name_helper(stream_id))
@@ -281,7 +285,7 @@ def _name_helper(stream_id: str) -> str:
     return f"wal-{stream_id}"
 
 
-def _describe(request: ReceiveRequest, folder: Path) -> ContainerSpec:
+def _build_receiver_spec(request: ReceiveRequest, folder: Path) -> ContainerSpec:
     options = ("--synchronous", "--no-loop", "--verbose", "--status-interval=1", "--no-password")
     return ContainerSpec(
         name="",
@@ -335,4 +339,4 @@ def _translate_errors() -> Iterator[None]:
     try:
         yield
     except* (OSError, EngineError, PoolUnavailable) as errors:
-        raise VolumeError(describe_first(errors)) from errors
+        raise VolumeError(describe_first_error(errors)) from errors

@@ -22,7 +22,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from runtime.data_mounts.delivery import DataDelivery
-from runtime.databases.workbench import ROOT, Bench, Workbench, translate_errors
+from runtime.databases.workbench import ROOT, Workbench, WorkContainer, translate_errors
 from runtime.engine.base import ContainerSpec, Engine, Mount
 from runtime.tasks.container_spec import Replica, container_spec
 from runtime.volumes.container_files import require_safe_mounts
@@ -30,7 +30,7 @@ from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import DatabaseFailed
 from runtime.volumes.scratch import scratch_volumes
 
-START_S = 120.0
+START_TIMEOUT_S = 120.0
 """How long the server may take to start in a dry run."""
 _POLL_S = 0.25
 _LOOPBACK = "127.0.0.1"
@@ -54,7 +54,7 @@ class Service(Struct, frozen=True):
     container: ContainerSpec
 
 
-class Rehearsals:
+class DryRuns:
     """Prepares and starts the dry-run containers. All methods raise VolumeError."""
 
     def __init__(self, engine: Engine, workbench: Workbench, volumes: VolumeProvider, delivery: DataDelivery) -> None:
@@ -112,7 +112,9 @@ class Rehearsals:
         return [Mount(kind="bind", source=str(folder / "copy"), target=mount.target)]
 
     @asynccontextmanager
-    async def start(self, service: Service, observer: Bench, data_path: str, **variables: str) -> AsyncIterator[Bench]:
+    async def start(
+        self, service: Service, observer: WorkContainer, data_path: str, **variables: str
+    ) -> AsyncIterator[WorkContainer]:
         """Start the service's container and yield it once its server accepts connections.
 
         Also raises StartFailed.
@@ -122,11 +124,11 @@ class Rehearsals:
         """
         await observer.run("forget_server", ROOT, DATA=data_path)
         async with self._workbench.open_beside(observer, service.spec, service.container, **variables) as bench:
-            with trio.move_on_after(START_S) as waiting:
+            with trio.move_on_after(START_TIMEOUT_S) as waiting:
                 while not await observer.run("print_ready", ROOT, DATA=data_path):
                     if not await bench.is_running():
                         raise StartFailed(await bench.explain("the server exited"))
                     await trio.sleep(_POLL_S)
             if waiting.cancelled_caught:
-                raise StartFailed(await bench.explain(f"the server did not start within {START_S:.0f} s"))
+                raise StartFailed(await bench.explain(f"the server did not start within {START_TIMEOUT_S:.0f} s"))
             yield bench

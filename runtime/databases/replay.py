@@ -40,7 +40,7 @@ def add_wal(volume: Path, directory: str, folders: Iterable[Path], segment_bytes
     This is idempotent. Raises OSError, PathMissing and PathRefused.
     """
     names = browsing.split_path(directory)
-    with browsing.enter(volume, [*names, "pg_wal"]) as wal:
+    with browsing.open_directory(volume, [*names, "pg_wal"]) as wal:
         for folder in folders:
             for segment, file in list_segments(folder).items():
                 with browsing.open_file(folder, file) as received, os.fdopen(_open(wal, segment), "r+b") as own:
@@ -49,8 +49,8 @@ def add_wal(volume: Path, directory: str, folders: Iterable[Path], segment_bytes
                         page = received.read(_PAGE_BYTES)
                         if is_newer(page, os.pread(own.fileno(), _PAGE_BYTES, start)):
                             os.pwrite(own.fileno(), page, start)
-    with browsing.enter(volume, names) as data:
-        with os.fdopen(_open(data, settings.AUTOMATIC), "r+b") as automatic:
+    with browsing.open_directory(volume, names) as data:
+        with os.fdopen(_open(data, settings.AUTO_CONF), "r+b") as automatic:
             automatic.seek(0, os.SEEK_END)
             automatic.write(settings.REPLAY.encode())
         # This file makes the server replay WAL even after a clean shutdown, and then start a new timeline.

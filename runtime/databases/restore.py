@@ -20,21 +20,21 @@ from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import DataFacts, ServerImage
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.quantity import size_text
-from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
 from consensus.queries.databases import apply_server_image, list_readable_archives, read_server_image
 from consensus.store.state import State
 from runtime.databases.archive import ObjectDamaged, OpenArchive
 from runtime.databases.archiver import Archiver
 from runtime.databases.catalog import BaseFacts, Chain, Chunk
-from runtime.databases.histories import SLACK_S, Choice, Span, choose_history
+from runtime.databases.histories import SLACK_S, HistoryChoice, Span, choose_history
 from runtime.databases.positions import format_history, format_position, name_history, name_segment
 from runtime.databases.services import Ranges, Restored, RestoreRequest, TimeRange
 from runtime.databases.survey import (
+    ArchiveInspector,
+    ArchiveInventory,
     Source,
-    Survey,
-    Surveyor,
     describe_origin,
     describe_times,
     format_second,
@@ -56,9 +56,9 @@ from runtime.volumes.results import (
 _PARALLEL_READS = 4
 _SPARE_BYTES = 512 << 20
 """The disk space that a restore leaves free for the daemon's own files."""
-_MOST_FAILURES = 3
+_MAX_FAILURES = 3
 """A schedule's remaining base backups are skipped after this many failures that are not due to a damaged object."""
-_LISTED = 5
+_MAX_LISTED = 5
 
 
 class AttemptFailed(Exception):
@@ -94,7 +94,7 @@ class Restorer:
         self._data = data
         self._workbench = workbench
         self._find_archivers = find_archivers
-        self._surveyor = Surveyor(open_archive)
+        self._surveyor = ArchiveInspector(open_archive)
 
     def _find_data(self, app: str) -> DataFacts:
         database = self._get_state().databases.get(app)
@@ -102,7 +102,7 @@ class Restorer:
             raise BackupMissing(f"database {short(app)!r} has not run yet, so its volume is not known")
         return database.data
 
-    async def _survey(self, app: str, *, is_fresh: bool, schedule: str = "") -> Survey:
+    async def _inspect_archives(self, app: str, *, is_fresh: bool, schedule: str = "") -> ArchiveInventory:
         state, data = self._get_state(), self._find_data(app)
         volume = state.volumes[data.volume]
         live = find_live_copy(state, volume.name, volume.node_id)
@@ -115,26 +115,26 @@ class Restorer:
             is_fresh=is_fresh,
         )
 
-    def _choose(self, app: str, spans: Sequence[Span]) -> Choice | None:
+    def _choose(self, app: str, spans: Sequence[Span]) -> HistoryChoice | None:
         state = self._get_state()
         volume = state.volumes[self._find_data(app).volume]
         live = find_live_copy(state, volume.name, volume.node_id)
-        has_data = live is not None and live.status == "present" and not is_away(state, live.node_id)
+        has_data = live is not None and live.status == "present" and not is_lost_or_removed(state, live.node_id)
         return choose_history(spans, has_data=has_data, now_s=clock.now_s())
 
-    async def _choose_latest(self, app: str, survey: Survey) -> Choice | None:
+    async def _choose_latest(self, app: str, survey: ArchiveInventory) -> HistoryChoice | None:
         choice = self._choose(app, survey.spans)
         if choice is None or not any(each.is_present and each.history.id == choice.history for each in survey.spans):
             return choice
         archiver = next(iter(self._find_archivers(app).values()), None)
         if archiver is not None and await archiver.is_empty():
             remedy = "for the data of a lost cluster, the schedule needs the name and the target that it had there"
-            return Choice(choice.history, f"the current database has no tables ({remedy})")
+            return HistoryChoice(choice.history, f"the current database has no tables ({remedy})")
         return choice
 
     async def list_ranges(self, app: str) -> Ranges:
         """Handle the RANGES peer call: list the time ranges to which the database can be restored."""
-        survey = await self._survey(app, is_fresh=False)
+        survey = await self._inspect_archives(app, is_fresh=False)
         choice = await self._choose_latest(app, survey)
         chosen = [each for each in survey.spans if choice and not choice.doubt and each.history.id == choice.history]
         latest = max(chosen, key=lambda each: each.last_s, default=None)
@@ -146,7 +146,7 @@ class Restorer:
 
         If a chain fails, the chains of older base backups and of other schedules are tried.
         """
-        survey = await self._survey(request.app, is_fresh=True, schedule=request.schedule)
+        survey = await self._inspect_archives(request.app, is_fresh=True, schedule=request.schedule)
         spans, warnings = await self._select_spans(request, survey)
         newest = max(spans, key=lambda each: each.last_s)
         candidates = _iterate_candidates(survey, spans, request.at_s)
@@ -155,13 +155,13 @@ class Restorer:
         while candidate := await trio.to_thread.run_sync(next, candidates, None):
             source, chain = candidate
             chunks = chain.cut(math.inf if request.at_s is None else request.at_s)
-            if failures.count(source.schedule) == _MOST_FAILURES:
+            if failures.count(source.schedule) == _MAX_FAILURES:
                 continue
             if request.at_s is None and chain.seconds[1] < newest.last_s - SLACK_S:
-                reachable_ms = max(reachable_ms, _find_reach_ms(source, chain, unreadable))
+                reachable_ms = max(reachable_ms, _find_last_restorable_ms(source, chain, unreadable))
                 continue
             if any((source.schedule, chunk) in unreadable for chunk in chunks):
-                reachable_ms = max(reachable_ms, _find_reach_ms(source, chain, unreadable))
+                reachable_ms = max(reachable_ms, _find_last_restorable_ms(source, chain, unreadable))
                 continue
             try:
                 restored = await self._restore_chain(request, source, chain, chunks)
@@ -169,7 +169,7 @@ class Restorer:
                 problems.append(f"schedule {short(source.schedule)}: {failure}")
                 if failure.chunk is not None:
                     unreadable.add((source.schedule, failure.chunk))
-                    reachable_ms = max(reachable_ms, _find_reach_ms(source, chain, unreadable))
+                    reachable_ms = max(reachable_ms, _find_last_restorable_ms(source, chain, unreadable))
                 if not failure.is_damage:
                     failures.append(source.schedule)
                 continue
@@ -179,13 +179,13 @@ class Restorer:
             return replace(
                 restored, until_s=until_s, history=history, origin=describe_origin(newest), warnings=warnings
             )
-        message = "; ".join(problems[:_LISTED])
+        message = "; ".join(problems[:_MAX_LISTED])
         if reachable_ms:
             command = _format_command(request, survey, f"{format_utc(reachable_ms // 1000)[:19]}Z", newest)
             message += f". The time before that can be restored with `{command}`"
         raise BackupStoreFailed(f"no base backup could be restored, and nothing was changed: {message}")
 
-    async def _select_spans(self, request: RestoreRequest, survey: Survey) -> tuple[list[Span], list[str]]:
+    async def _select_spans(self, request: RestoreRequest, survey: ArchiveInventory) -> tuple[list[Span], list[str]]:
         """Choose a history, and return its readable spans that cover the requested time, with any warnings."""
         at_s, spans, warnings = request.at_s, survey.spans, list_problems(survey.failures)
         if request.history and not (spans := [each for each in spans if each.history.id == request.history]):
@@ -197,7 +197,7 @@ class Restorer:
             wanted = "the latest time" if at_s is None else format_second(at_s)
             raise _explain_absence(survey, f"to: the archive cannot restore {wanted}")
         if choice.doubt and is_open:
-            raise _explain_doubt(request, survey, choice.doubt)
+            raise _explain_ambiguity(request, survey, choice.doubt)
         chosen = [each for each in spans if each.history.id == choice.history]
         readable = [each for each in chosen if not each.is_locked]
         lacks_end = max((each.last_s for each in readable), default=0) < max(each.last_s for each in chosen) - SLACK_S
@@ -277,7 +277,7 @@ def _make_range(span: Span, *, is_latest: bool) -> TimeRange:
     )
 
 
-def _covers(survey: Survey, span: Span, at_s: float) -> bool:
+def _covers(survey: ArchiveInventory, span: Span, at_s: float) -> bool:
     """Return whether the span can restore the time `at_s`.
 
     A span starts on a whole second, and its base backup may be up to a second older.
@@ -287,7 +287,9 @@ def _covers(survey: Survey, span: Span, at_s: float) -> bool:
     return span.first_s <= at_s <= span.last_s
 
 
-def _iterate_candidates(survey: Survey, spans: Sequence[Span], at_s: float | None) -> Iterator[tuple[Source, Chain]]:
+def _iterate_candidates(
+    survey: ArchiveInventory, spans: Sequence[Span], at_s: float | None
+) -> Iterator[tuple[Source, Chain]]:
     """Yield the chains that can restore `at_s`, newest base backup first.
 
     If `at_s` is None (restore the latest time), the chains that end latest come first.
@@ -304,7 +306,7 @@ def _iterate_candidates(survey: Survey, spans: Sequence[Span], at_s: float | Non
     return heapq.merge(*map(iterate, distinct.values()), key=rank, reverse=True)
 
 
-def _find_reach_ms(source: Source, chain: Chain, unreadable: set[tuple[str, Chunk]]) -> int:
+def _find_last_restorable_ms(source: Source, chain: Chain, unreadable: set[tuple[str, Chunk]]) -> int:
     """Return the latest time that a chain can restore without reading any `unreadable` WAL.
 
     Returns 0 if the readable part does not cover even one whole second.
@@ -317,31 +319,31 @@ def _find_reach_ms(source: Source, chain: Chain, unreadable: set[tuple[str, Chun
     return reach_ms if reach_ms // 1000 >= chain.seconds[0] else 0
 
 
-def _format_command(request: RestoreRequest, survey: Survey, to: str, span: Span) -> str:
-    command = f"hivemind database restore {in_command(request.app, survey.namespace)} --to {to}"
+def _format_command(request: RestoreRequest, survey: ArchiveInventory, to: str, span: Span) -> str:
+    command = f"hivemind database restore {format_for_command(request.app, survey.namespace)} --to {to}"
     return f"{command} --history {span.history.id}{' --replace' * request.replaces}"
 
 
-def _list_unread(survey: Survey) -> list[str]:
+def _list_unread(survey: ArchiveInventory) -> list[str]:
     return list_problems({**survey.explain_locked(survey.spans), **survey.failures})
 
 
-def _explain_absence(survey: Survey, problem: str) -> BackupMissing | BackupStoreFailed:
+def _explain_absence(survey: ArchiveInventory, problem: str) -> BackupMissing | BackupStoreFailed:
     """Build the error for a failed lookup, listing the available time ranges and the unreadable archives."""
     if survey.failures and not survey.sources:
         return BackupStoreFailed("; ".join(list_problems(survey.failures)))
-    readable = [each for each in survey.spans if not each.is_locked][-_LISTED:]
+    readable = [each for each in survey.spans if not each.is_locked][-_MAX_LISTED:]
     known = ", ".join(f"{describe_times(each)} of history {each.history.id}" for each in readable)
     parts = problem, *_list_unread(survey), f"it has {known}" if known else "it has no base backup that can be read"
     return (BackupStoreFailed if survey.failures else BackupMissing)("; ".join(parts))
 
 
-def _explain_doubt(request: RestoreRequest, survey: Survey, doubt: str) -> BackupMissing:
+def _explain_ambiguity(request: RestoreRequest, survey: ArchiveInventory, doubt: str) -> BackupMissing:
     ends = {each.history.id: each for each in sorted(survey.spans, key=lambda each: each.last_s) if not each.is_locked}
     ways = [
         f"`{_format_command(request, survey, 'latest', span)}` restores {describe_origin(span)} up to"
         f" {format_second(span.last_s)}"
-        for span in sorted(ends.values(), key=lambda each: each.last_s)[-_LISTED:]
+        for span in sorted(ends.values(), key=lambda each: each.last_s)[-_MAX_LISTED:]
     ]
     return BackupMissing("; ".join((f"history: expected one, because {doubt}", *_list_unread(survey), *ways)))
 

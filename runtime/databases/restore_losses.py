@@ -14,7 +14,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from runtime.databases.session import QueryFailed, Session, SessionLost, describe_first
+from runtime.databases.session import QueryFailed, Session, SessionLost, describe_first_error
 from runtime.databases.settings import PREFIX
 
 log = structlog.get_logger()
@@ -24,12 +24,12 @@ QUERY = f"""SELECT json_build_object(
     'subscriptions', ARRAY(SELECT subname FROM pg_subscription ORDER BY 1),
     'unlogged', ARRAY(SELECT datname FROM pg_database WHERE EXISTS (
         SELECT FROM pg_ls_dir('base/' || oid, true, false) AS file WHERE file ~ '_init$') ORDER BY 1))"""
-_ANSWER_S = 10.0
-_LISTED = 10
+_RESPONSE_TIMEOUT_S = 10.0
+_MAX_LISTED = 10
 _UNKNOWN = "if the database has replication slots, they are dropped, and its subscriptions skip the later changes"
 
 
-class Affected(Struct, frozen=True):
+class AffectedObjects(Struct, frozen=True):
     """The names of a server's slots and subscriptions, and of its databases that have unlogged tables."""
 
     slots: list[str]
@@ -37,7 +37,7 @@ class Affected(Struct, frozen=True):
     unlogged: list[str]
 
 
-def describe_losses(found: Affected, *, replaces: bool) -> list[str]:
+def describe_losses(found: AffectedObjects, *, replaces: bool) -> list[str]:
     """Return the warnings for a restore. Has no side effects.
 
     A restore that does not replace the live database leaves its slots and subscriptions unaffected.
@@ -59,8 +59,8 @@ def describe_losses(found: Affected, *, replaces: bool) -> list[str]:
 
 
 def _join(names: list[str]) -> str:
-    listed = ", ".join(repr(name[:63]) for name in names[:_LISTED])
-    return listed if len(names) <= _LISTED else f"{listed} and {len(names) - _LISTED} more"
+    listed = ", ".join(repr(name[:63]) for name in names[:_MAX_LISTED])
+    return listed if len(names) <= _MAX_LISTED else f"{listed} and {len(names) - _MAX_LISTED} more"
 
 
 async def list_losses(
@@ -74,11 +74,11 @@ async def list_losses(
     found = None
     if connect is not None:
         try:
-            with trio.move_on_after(_ANSWER_S):
+            with trio.move_on_after(_RESPONSE_TIMEOUT_S):
                 async with connect() as session:
-                    found = msgspec.json.decode(await session.ask(QUERY), type=Affected)
+                    found = msgspec.json.decode(await session.ask(QUERY), type=AffectedObjects)
         except* (SessionLost, QueryFailed, msgspec.MsgspecError) as errors:
-            log.info("restore_losses_not_listed", reason=describe_first(errors))
+            log.info("restore_losses_not_listed", reason=describe_first_error(errors))
     if found is None:
         return [_UNKNOWN] if replaces else []
     return describe_losses(found, replaces=replaces)

@@ -20,11 +20,11 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.database import OLDEST_MAJOR
+from consensus.model.database import MIN_POSTGRES_MAJOR
 from runtime.databases import preconditions, settings
 from runtime.databases.positions import Timeline, format_position, name_history, parse_history
 from runtime.databases.preconditions import Configuration, Override
-from runtime.databases.session import QueryFailed, Session, SessionLost, describe_first, quote
+from runtime.databases.session import QueryFailed, Session, SessionLost, describe_first_error, quote
 from runtime.databases.settings import PREFIX, ROLE
 
 T = TypeVar("T")
@@ -66,11 +66,11 @@ _OBSERVATION = f"""
     ARRAY(SELECT {_WAITER} FROM {_WAITERS}) AS waiters,
     {_FLUSHED} AS position,
     current_setting('synchronous_standby_names') AS standby,
-    position('{settings.SWITCH}'::bytea IN pg_read_binary_file('{settings.AUTOMATIC}')) > 0 AS is_included,
+    position('{settings.MARKER_DIRECTORY}'::bytea IN pg_read_binary_file('{settings.AUTO_CONF}')) > 0 AS is_included,
     {_CONFIGURATION} AS configuration"""
 
 
-class Facts(Struct, frozen=True, kw_only=True):
+class ServerFacts(Struct, frozen=True, kw_only=True):
     """Properties of the server that stay constant during a session.
 
     Attributes:
@@ -98,7 +98,7 @@ class Receiver(Struct, frozen=True, kw_only=True):
     replied: str
 
 
-class Progress(Struct, frozen=True, kw_only=True):
+class ReplicationProgress(Struct, frozen=True, kw_only=True):
     """A snapshot of the server's commit and replication progress.
 
     Attributes:
@@ -127,7 +127,7 @@ class _Observation(Struct, frozen=True, kw_only=True):
     receiver: Receiver | None = None
 
 
-class Moment(Struct, frozen=True, kw_only=True):
+class WalClockReading(Struct, frozen=True, kw_only=True):
     """A reading of the server's clock (Unix seconds), followed by a reading of the end of its WAL.
 
     `flushed` is the end of the WAL on disk, and `inserted` also includes the WAL in memory. `transactions` stays the
@@ -140,10 +140,10 @@ class Moment(Struct, frozen=True, kw_only=True):
     inserted: int
 
 
-def explain_unsupported(facts: Facts) -> str:
+def explain_unsupported(facts: ServerFacts) -> str:
     """Return why the server supports neither a synchronous standby nor WAL archiving, or "" if it does."""
-    if facts.major < OLDEST_MAJOR:
-        return f"it is PostgreSQL {facts.major}, and this needs version {OLDEST_MAJOR} or later"
+    if facts.major < MIN_POSTGRES_MAJOR:
+        return f"it is PostgreSQL {facts.major}, and this needs version {MIN_POSTGRES_MAJOR} or later"
     return "it is a standby of another server, or is still recovering" if facts.is_standby else ""
 
 
@@ -154,8 +154,8 @@ async def _select(session: Session, columns: str, kind: type[T]) -> T:
         raise QueryFailed(f"unexpected response: {error}") from error
 
 
-async def read_facts(session: Session) -> Facts:
-    return await _select(session, _FACTS, Facts)
+async def read_facts(session: Session) -> ServerFacts:
+    return await _select(session, _FACTS, ServerFacts)
 
 
 def _render_echo(text: str) -> str:
@@ -173,7 +173,7 @@ class Server:
     """
 
     def __init__(
-        self, session: Session, facts: Facts, open_other: Callable[[], AbstractAsyncContextManager[Session]]
+        self, session: Session, facts: ServerFacts, open_other: Callable[[], AbstractAsyncContextManager[Session]]
     ) -> None:
         self.facts = facts
         self._session = session
@@ -204,14 +204,14 @@ class Server:
             async with self._open_other() as other:
                 await other.ask("SELECT 1")
         except* (SessionLost, QueryFailed) as errors:
-            problem = describe_first(errors)
+            problem = describe_first_error(errors)
         return problem
 
     async def release(self) -> None:
         """Remove the settings, files, replication slots and role that this class added to the server."""
         await self._session.ask("SET synchronous_commit = local")
-        await self._write(settings.AUTOMATIC, settings.strip_automatic(await self._read(settings.AUTOMATIC)))
-        await self._run_program(f"rm -f {settings.OWN}", "a file cannot be removed")
+        await self._write(settings.AUTO_CONF, settings.strip_auto_conf(await self._read(settings.AUTO_CONF)))
+        await self._run_program(f"rm -f {settings.HIVEMIND_CONF}", "a file cannot be removed")
         await self._session.ask("SELECT pg_reload_conf()")
         await self.drop_slots(PREFIX)
         await self._session.ask(f"DROP ROLE IF EXISTS {ROLE}")
@@ -219,14 +219,14 @@ class Server:
     # -- files
 
     async def _include_own(self) -> None:
-        before = await self._read(settings.AUTOMATIC)
+        before = await self._read(settings.AUTO_CONF)
         own_limit = await self._session.ask(
             "SELECT setting FROM pg_file_settings WHERE lower(name) = 'max_slot_wal_keep_size'"
-            f" AND setting NOT IN ('-1', '{settings.MOST_KEPT_MIB}MB')"
+            f" AND setting NOT IN ('-1', '{settings.MAX_SLOT_WAL_MIB}MB')"
         )
-        after = settings.render_automatic(before, self.facts.data_directory, limits_slots=not own_limit)
+        after = settings.render_auto_conf(before, self.facts.data_directory, limits_slots=not own_limit)
         if after != before:
-            await self._write(settings.AUTOMATIC, after, replaces=before)
+            await self._write(settings.AUTO_CONF, after, replaces=before)
         await self._session.ask("SELECT pg_reload_conf()")
 
     async def read_file(self, path: str, start: int, size: int) -> bytes:
@@ -257,7 +257,7 @@ class Server:
 
     # -- synchronous replication
 
-    async def observe(self, standby: str) -> Progress:
+    async def observe(self, standby: str) -> ReplicationProgress:
         """Return the progress of the server, and of the receiver with the name `standby`."""
         receiver = f"""(SELECT to_json(one) FROM (
             SELECT state = 'streaming' AS is_streaming, sync_state = 'sync' AS is_synchronous,
@@ -272,12 +272,12 @@ class Server:
         level = replace(running["synchronous_commit"], source=self.facts.commit_source)
         self.configuration = found = replace(seen.configuration, running={**running, "synchronous_commit": level})
         lingering = await self._explain_lingering(found.overrides, seen.at_s)
-        return Progress(
+        return ReplicationProgress(
             position=seen.position,
             standby=seen.standby,
             receiver=seen.receiver,
             waiters=seen.waiters,
-            obstacle=preconditions.explain_obstacle(found) or lingering,
+            obstacle=preconditions.explain_standby_blocker(found) or lingering,
             reload_error=found.reload_error,
         )
 
@@ -313,7 +313,7 @@ class Server:
 
     async def require(self, standby: str) -> None:
         """Persistently set the synchronous standby that commits wait for. "" means none."""
-        await self._write(settings.OWN, settings.render_own(standby))
+        await self._write(settings.HIVEMIND_CONF, settings.render_hivemind_conf(standby))
         await self._include_own()
 
     async def settle(self) -> None:
@@ -324,7 +324,7 @@ class Server:
                 await other.ask("CHECKPOINT", timeout_s=math.inf)
         except* SessionLost as errors:
             # The main session may still work, and WAL archiving with it.
-            raise QueryFailed(f"Hivemind cannot log in: {describe_first(errors)}") from errors
+            raise QueryFailed(f"Hivemind cannot log in: {describe_first_error(errors)}") from errors
 
     async def admit(self, stream_id: str) -> str:
         """Set up the role, HBA rule and replication slot for a stream's receiver, and return its new password."""
@@ -391,10 +391,10 @@ class Server:
 
     # -- archive
 
-    async def read_moment(self) -> Moment:
+    async def read_moment(self) -> WalClockReading:
         columns = f"""{_NOW_S} AS at_s, pg_current_snapshot()::text AS transactions, {_FLUSHED} AS flushed,
             pg_current_wal_insert_lsn() - '0/0' AS inserted"""
-        return await _select(self._session, columns, Moment)
+        return await _select(self._session, columns, WalClockReading)
 
     async def commit_mark(self) -> None:
         """Commit a no-op transaction as a time marker in the WAL.

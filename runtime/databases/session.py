@@ -18,12 +18,12 @@ from runtime.engine.errors import EngineError
 from runtime.volumes.backups.commands import build_preset_command
 from runtime.volumes.backups.dumps import StderrTail
 
-ANSWER_S = 30.0
+RESPONSE_TIMEOUT_S = 30.0
 _CONNECT_S = 90.0
 _MARK = "hivemind-answered"
 _END = re.compile(rf"{_MARK} ([0-9]{{1,18}}) (true|false)\n".encode())
-_LONGEST_END_BYTES = 50
-_LONGEST_ANSWER_BYTES = 8 << 20
+_MAX_END_MARKER_BYTES = 50
+_MAX_RESPONSE_BYTES = 8 << 20
 
 
 class SessionLost(Exception):
@@ -34,7 +34,7 @@ class QueryFailed(Exception):
     """The server rejected a statement, or returned an unexpected response."""
 
 
-def describe_first(error: BaseException) -> str:
+def describe_first_error(error: BaseException) -> str:
     """Return the text of an error, or of the first one in a group."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
@@ -62,14 +62,14 @@ class Session:
         """How long the current statement has been waiting for a response."""
         return 0.0 if self._asked_s is None else trio.current_time() - self._asked_s
 
-    async def ask(self, statement: str, *, timeout_s: float = ANSWER_S) -> bytes:
+    async def ask(self, statement: str, *, timeout_s: float = RESPONSE_TIMEOUT_S) -> bytes:
         """Run one statement, and return its rows as lines. Raises QueryFailed and SessionLost."""
         async with self._lock:
             self._asked, self._asked_s = self._asked + 1, trio.current_time()
             ending = f"\\if :ERROR\n\\echo :LAST_ERROR_MESSAGE\n\\endif\n\\echo {_MARK} {self._asked} :ERROR"
             try:
                 # Half a statement would change the meaning of the next one.
-                with trio.fail_after(ANSWER_S, shield=True):
+                with trio.fail_after(RESPONSE_TIMEOUT_S, shield=True):
                     await self._stream.send(f"{statement};\n{ending}\n".encode())
                 with trio.fail_after(timeout_s):
                     number = 0
@@ -85,7 +85,7 @@ class Session:
             raise QueryFailed(" ".join(rows.decode(errors="replace").split())[:300])
         return rows.removesuffix(b"\n")
 
-    async def read_answers(self) -> None:
+    async def read_responses(self) -> None:
         """Read the output of `psql` and pass each response to `ask`, until `psql` exits."""
         output, stderr = bytearray(), StderrTail()
         with self._send_answer:
@@ -94,13 +94,13 @@ class Session:
                     if received[0] == "stderr":
                         stderr.add(received[1])
                         continue
-                    searched = max(0, len(output) - _LONGEST_END_BYTES)
+                    searched = max(0, len(output) - _MAX_END_MARKER_BYTES)
                     output += received[1]
                     while end := _END.search(output, searched):
                         self._send_answer.send_nowait((int(end[1]), end[2] != b"false", bytes(output[: end.start()])))
                         output, searched = output[end.end() :], 0
                         stderr = StderrTail()
-                    if len(output) > _LONGEST_ANSWER_BYTES:
+                    if len(output) > _MAX_RESPONSE_BYTES:
                         break
                 self._problem = stderr.explain("`psql` has ended")
             except EngineError as error:
@@ -120,7 +120,7 @@ async def open_session(engine: Engine, engine_id: str, data_directory: str = "")
             trio.open_nursery() as nursery,
         ):
             session = Session(stream)
-            nursery.start_soon(session.read_answers)
+            nursery.start_soon(session.read_responses)
             await session.ask("SELECT 1", timeout_s=_CONNECT_S)
             yield session
             nursery.cancel_scope.cancel()

@@ -2,41 +2,43 @@
 
 A server that waits for a missing synchronous standby acknowledges no commits. So that setting must not follow the data
 into a clone, a restored archive, or an app without `database`. It is therefore kept in a separate file, which is
-included by a path that passes through the directory `SWITCH`. Only the containers of managed databases have that
-directory.
+included by a path that passes through the directory `MARKER_DIRECTORY`. Only the containers of managed databases have
+that directory.
 """
 
 from __future__ import annotations
 
 import re
 
-SWITCH = "/.hivemind-database"
-AUTOMATIC = "postgresql.auto.conf"
+MARKER_DIRECTORY = "/.hivemind-database"
+AUTO_CONF = "postgresql.auto.conf"
 """The only configuration file that every server reads and that is always in the data directory."""
-OWN = "hivemind.conf"
+HIVEMIND_CONF = "hivemind.conf"
 PREFIX = "hivemind_"
 """The name prefix of Hivemind's role, replication slots and standbys."""
 ROLE = f"{PREFIX}wal"
 HBA_LINE = f"host replication {ROLE} all scram-sha-256"
-MOST_KEPT_MIB = 2047
+MAX_SLOT_WAL_MIB = 2047
 """The maximum WAL that a replication slot retains. The odd value distinguishes it from a user's own limit, which is
 preserved.
 """
 REPLAY = "\nrestore_command = 'false hivemind'\nhot_standby = 'off'\n"
 """Lets a promoted copy replay the files in `pg_wal`, and keeps clients from reading old rows meanwhile."""
 
-_LIMIT = f"max_slot_wal_keep_size = '{MOST_KEPT_MIB}MB'"
+_LIMIT = f"max_slot_wal_keep_size = '{MAX_SLOT_WAL_MIB}MB'"
 # ALTER SYSTEM rewrites the file, replacing an `include` with the settings of the included file. The `postmaster` module
 # comments the setting out by overwriting its first letter.
-_OURS = re.compile(rf"include_if_exists '{re.escape(SWITCH)}/|[s#]ynchronous_standby_names = '{PREFIX}|{_LIMIT}$")
+_OURS = re.compile(
+    rf"include_if_exists '{re.escape(MARKER_DIRECTORY)}/|[s#]ynchronous_standby_names = '{PREFIX}|{_LIMIT}$"
+)
 
 
-def render_own(standby: str) -> str:
-    """Return the contents of the file `OWN`. `standby` is "" for a server without a synchronous standby."""
+def render_hivemind_conf(standby: str) -> str:
+    """Return the contents of the file `HIVEMIND_CONF`. `standby` is "" for a server without a synchronous standby."""
     return f"synchronous_standby_names = '{standby}'\n" if standby else ""
 
 
-def strip_automatic(text: str) -> str:
+def strip_auto_conf(text: str) -> str:
     """Return the contents of `postgresql.auto.conf` with Hivemind's lines removed."""
     replay = REPLAY.strip().splitlines()
     lines = text.split("\n")
@@ -44,10 +46,10 @@ def strip_automatic(text: str) -> str:
     return "".join(f"{line}\n" for line in lines if line and line not in ours and not _OURS.match(line))
 
 
-def render_automatic(text: str, data_directory: str, *, limits_slots: bool) -> str:
+def render_auto_conf(text: str, data_directory: str, *, limits_slots: bool) -> str:
     """Return the contents of `postgresql.auto.conf` with Hivemind's lines added.
 
     `data_directory` is an absolute path in the container.
     """
-    path = f"{SWITCH}/..{data_directory}/{OWN}".replace("\\", "\\\\").replace("'", "''")
-    return strip_automatic(text) + (f"{_LIMIT}\n" if limits_slots else "") + f"include_if_exists '{path}'\n"
+    path = f"{MARKER_DIRECTORY}/..{data_directory}/{HIVEMIND_CONF}".replace("\\", "\\\\").replace("'", "''")
+    return strip_auto_conf(text) + (f"{_LIMIT}\n" if limits_slots else "") + f"include_if_exists '{path}'\n"

@@ -15,7 +15,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.encoding.timestamp import format_utc
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.quantity import size_text
 from runtime.databases.archive import OpenArchive, WalArchive
 from runtime.databases.archiver import Archiver
@@ -25,10 +25,10 @@ from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()
 
-_FLUSH_S = 60.0
-_FACTS_S = 10.0
+_FLUSH_TIMEOUT_S = 60.0
+_FACTS_TIMEOUT_S = 10.0
 """The timeout for reading base backup metadata when listing ranges, so that a hung target cannot block the list."""
-_MOST_CACHED_FACTS = 1000
+_MAX_CACHED_FACTS = 1000
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ class Source:
 
 
 @dataclass
-class Survey:
+class ArchiveInventory:
     """The inventory of all of a database's WAL archives.
 
     `sources` and `failures` are keyed by backup schedule. `spans` holds the spans of all sources, oldest first.
@@ -59,9 +59,7 @@ class Survey:
             times = ", ".join([describe_times(each) for each in locked if each.schedule == name][-3:])
             has_one = self.sources[name].archive.is_encrypted
             cause = "that its passphrase cannot decrypt" if has_one else "that is encrypted, and it has no passphrase"
-            command = (
-                f"hivemind volume backup-schedule update {in_command(name, self.namespace)} --passphrase-file FILE"
-            )
+            command = f"hivemind volume backup-schedule update {format_for_command(name, self.namespace)} --passphrase-file FILE"
             remedy = f"to restore these times, set the passphrase that they were written with: `{command}`"
             problems[name] = f"its target has an archive {cause} ({times}); {remedy}"
         return problems
@@ -89,7 +87,7 @@ def list_problems(problems: Mapping[str, str]) -> list[str]:
     return [f"schedule {short(name)}: {problem}" for name, problem in problems.items()]
 
 
-class Surveyor:
+class ArchiveInspector:
     def __init__(self, open_archive: OpenArchive) -> None:
         self._open_archive = open_archive
         self._facts: dict[Base, BaseFacts] = {}
@@ -103,13 +101,13 @@ class Surveyor:
         namespace: str,
         line: str | None,
         is_fresh: bool,
-    ) -> Survey:
+    ) -> ArchiveInventory:
         """Read the archives of `schedules` in parallel and return their inventory.
 
         `line` is the lineage of the volume's current data. With `is_fresh`, running archivers first upload the newest
         commits. Otherwise their cached listings are used, because listing a target may take a minute.
         """
-        survey = Survey(namespace)
+        survey = ArchiveInventory(namespace)
 
         async def read(schedule: str) -> None:
             try:
@@ -130,13 +128,13 @@ class Surveyor:
         self, volume: str, schedule: str, archiver: Archiver | None, line: str | None, is_fresh: bool
     ) -> tuple[Source, list[Span]]:
         if archiver is not None and is_fresh:
-            with trio.move_on_after(_FLUSH_S):
+            with trio.move_on_after(_FLUSH_TIMEOUT_S):
                 await archiver.flush()
         present, catalog = (archiver and not is_fresh and archiver.listing) or (None, None)
         archive = self._open_archive(volume, schedule)
         source, spans = Source(schedule, archive, catalog or await archive.read_catalog()), list[Span]()
         locked = {each for each in source.catalog.histories if not await archive.can_read(each)}
-        deadline_s = math.inf if is_fresh else trio.current_time() + _FACTS_S
+        deadline_s = math.inf if is_fresh else trio.current_time() + _FACTS_TIMEOUT_S
         for history in source.catalog.histories:
             facts = None if history in locked else await self._read_facts(source, history, deadline_s)
             is_present = (history.owner, history.line) == (archive.owner, line)
@@ -151,7 +149,7 @@ class Surveyor:
 
         Read errors are only logged here. A restore reports them if it needs that base backup.
         """
-        if len(self._facts) > _MOST_CACHED_FACTS:
+        if len(self._facts) > _MAX_CACHED_FACTS:
             self._facts.clear()
         for base in list(await trio.to_thread.run_sync(source.catalog.map_bases, history))[:-3:-1]:
             if base not in self._facts:

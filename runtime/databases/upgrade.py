@@ -20,14 +20,14 @@ from consensus.commands import (
 )
 from consensus.log.features import REHEARSED_UPGRADES
 from consensus.model.database import DataFacts, FirstStart, MajorUpgrade
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.quantity import duration_text, size_text
 from consensus.model.task import Task
 from consensus.outcomes import Refusal
 from consensus.queries.copy_records import list_active_users
 from consensus.queries.endings import is_stopped
 from consensus.queries.undo import get_undo_s
-from consensus.replica.attempts import RETRY_S, insist
+from consensus.replica.attempts import RETRY_S, retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.databases import first_start
@@ -77,14 +77,16 @@ class Upgrader:
             await (self._check if upgrade.stage == "checking" else self._convert)(app, data, upgrade)
         except VolumeError as error:
             log.warning("database_upgrade_failed", app=app, reason=str(error))
-            await insist(self._proposer, AbortMajorUpgrade(app, upgrade.id, f"{error}. The data is unchanged"))
+            await retry_until_committed(
+                self._proposer, AbortMajorUpgrade(app, upgrade.id, f"{error}. The data is unchanged")
+            )
 
     @property
     def _has_new_fields(self) -> bool:
         return self._fsm.state.feature_level >= REHEARSED_UPGRADES
 
     async def _record(self, command: AnyCommand) -> None:
-        if isinstance(outcome := await insist(self._proposer, command), Refusal):
+        if isinstance(outcome := await retry_until_committed(self._proposer, command), Refusal):
             raise DatabaseFailed(outcome.message)
 
     async def _check(self, app: str, data: DataFacts, upgrade: MajorUpgrade) -> None:
@@ -154,7 +156,7 @@ class Upgrader:
         while app in self._fsm.state.apps:
             state, waited_s = self._fsm.state, trio.current_time() - began_s
             tasks = [task for task in state.list_app_tasks(app) if task.wanted and not task.run]
-            verdict = first_start.judge_start(
+            verdict = first_start.evaluate_first_start(
                 tasks,
                 is_stopped=is_stopped(state, state.apps[app]),
                 has_opened=await self._has_opened(data, start),
@@ -164,7 +166,7 @@ class Upgrader:
                 await trio.sleep(_POLL_S)
                 continue
             command: AnyCommand = CompleteMajorUpgrade(app, upgrade.id)
-            undo = f"`hivemind database undo {in_command(app, state.apps[app].spec.namespace)}`"
+            undo = f"`hivemind database undo {format_for_command(app, state.apps[app].spec.namespace)}`"
             if verdict == "failed":
                 problem = await self._explain(tasks, f"PostgreSQL {data.major} did not start")
                 command = AbortMajorUpgrade(app, upgrade.id, problem)
@@ -176,7 +178,7 @@ class Upgrader:
                 warning = f"The app was stopped during its first start. If it does not start, {undo} rolls back"
                 command = CompleteMajorUpgrade(app, upgrade.id, warning)
             # A rollback is refused while a job uses the volume.
-            if not isinstance(await insist(self._proposer, command), Refusal):
+            if not isinstance(await retry_until_committed(self._proposer, command), Refusal):
                 return
             await trio.sleep(RETRY_S)
 

@@ -87,7 +87,7 @@ class _Reader:
     async def read_all(self) -> Catalog:
         """Read every object that the restorable ranges depend on, and return the final catalog."""
         catalog = await self._archive.read_catalog()
-        if await self._revive(catalog):
+        if await self._unmark_repaired(catalog):
             catalog = await self._archive.read_catalog()
         while True:
             found, failure = len(self.problems), None
@@ -103,7 +103,7 @@ class _Reader:
             if failure is not None and _exists(catalog, failure[0]):
                 raise failure[1]
 
-    async def _revive(self, catalog: Catalog) -> bool:
+    async def _unmark_repaired(self, catalog: Catalog) -> bool:
         """Remove the damage markers of objects that are readable again, and return whether there were any."""
         own, repaired = await self.list_own(catalog), []
         for entry in (each for each in catalog.damaged if each.history in own and not _is_gap(each)):

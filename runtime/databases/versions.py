@@ -23,8 +23,8 @@ from runtime.volumes import browsing
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import VolumeError
 
-_DEEPEST = 3
-_MOST_FOLDERS = 20
+_MAX_DEPTH = 3
+_MAX_FOLDERS = 20
 
 
 def locate_in_volume(spec: AppSpec, path: str) -> tuple[str, str] | None:
@@ -47,7 +47,9 @@ async def check_major(spec: AppSpec, image: ImageRef, volumes: VolumeProvider) -
     found: dict[tuple[str, str], int] = {}
     for mount in spec.volumes:
         if not mount.read_only and (volume := await volumes.existing(mount.name)) is not None:
-            for directory, version in await trio.to_thread.run_sync(list, _find_data(Path(volume.path), [], _DEEPEST)):
+            for directory, version in await trio.to_thread.run_sync(
+                list, _find_data(Path(volume.path), [], _MAX_DEPTH)
+            ):
                 found[mount.name, directory] = version
     versions = {found[own]} if own in found else set(found.values())
     if versions and int(major) not in versions:
@@ -75,5 +77,5 @@ def _find_data(root: Path, names: list[str], depth: int) -> Iterator[tuple[str, 
                 if (version := file.read(16).partition(b".")[0].strip()).isdigit():
                     yield "/".join(names), int(version)
         elif depth:
-            for entry in [each for each in entries if each.type == "directory"][:_MOST_FOLDERS]:
+            for entry in [each for each in entries if each.type == "directory"][:_MAX_FOLDERS]:
                 yield from _find_data(root, [*names, entry.name], depth - 1)

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import trio
 
 
-class Waiters:
+class WaitingCommits:
     def __init__(self) -> None:
         self._since_s: dict[str, float] = {}
 

@@ -1,7 +1,7 @@
 """Supervise one running PostgreSQL server from its node.
 
 This reports the server's data to the cluster, runs its WAL archivers, and maintains its synchronous standby
-(`Confirmation`). While the daemon has no usable SQL session, `Fallback` runs instead, so that commits do not stay
+(`SyncReplication`). While the daemon has no usable SQL session, `Fallback` runs instead, so that commits do not stay
 blocked.
 """
 
@@ -30,14 +30,14 @@ from runtime.backoff import Backoff
 from runtime.databases.archive import OpenArchive
 from runtime.databases.archiving import Archiving
 from runtime.databases.commit_alerts import CommitAlerts
-from runtime.databases.confirmation import STALL_S, Confirmation, ConfirmationDeps, RecordDeps, RoundLink
+from runtime.databases.confirmation import STALL_S, RecordDeps, RoundLink, SyncReplication, SyncReplicationDeps
 from runtime.databases.fallback import Cause, Fallback
 from runtime.databases.layout import explain_layout
 from runtime.databases.postmaster import Postmaster
 from runtime.databases.preconditions import explain_incomplete, explain_no_slots
-from runtime.databases.server import Facts, Server, explain_unsupported, read_facts
+from runtime.databases.server import Server, ServerFacts, explain_unsupported, read_facts
 from runtime.databases.services import RECEIVE, TRIM, ReceiveRequest, ServerStatus, TrimRequest
-from runtime.databases.session import QueryFailed, SessionLost, describe_first, open_session
+from runtime.databases.session import QueryFailed, SessionLost, describe_first_error, open_session
 from runtime.databases.settings import PREFIX
 from runtime.databases.versions import locate_in_volume
 from runtime.engine.base import Engine, VolumeState
@@ -57,8 +57,8 @@ _NO_LOGIN = "Hivemind has not been able to log in yet"
 _UNSEEN = "the daemon does not see the server's processes, so it could not release blocked commits"
 
 
-class WatchDeps(Struct, frozen=True, kw_only=True):
-    """The dependencies shared by all server supervisors on a node. See `ConfirmationDeps`."""
+class SupervisorDeps(Struct, frozen=True, kw_only=True):
+    """The dependencies shared by all server supervisors on a node. See `SyncReplicationDeps`."""
 
     fsm: StateMachine
     proposer: Proposer
@@ -78,10 +78,10 @@ class _Postponed(Exception):
     """A temporary failure, during which commits that require a standby keep waiting. The message gives the reason."""
 
 
-class ServerWatch:
+class ServerSupervisor:
     """The supervisor of the server in the container `engine_id`. It is replaced when the container restarts."""
 
-    def __init__(self, task: Task, spec: AppSpec, engine_id: str, deps: WatchDeps) -> None:
+    def __init__(self, task: Task, spec: AppSpec, engine_id: str, deps: SupervisorDeps) -> None:
         self.task_id = task.id
         self._task = task
         self._app = task.app
@@ -96,10 +96,10 @@ class ServerWatch:
         )
         self._postmaster = Postmaster()
         self._fallback = self._make_fallback()
-        self._confirmation: Confirmation | None = None
+        self._confirmation: SyncReplication | None = None
         self._server: Server | None = None
         self._turn = trio.Lock()
-        """Prevents `Confirmation` from starting in the middle of a `Fallback` step."""
+        """Prevents `SyncReplication` from starting in the middle of a `Fallback` step."""
         self._attempt = trio.CancelScope()
         self._cause: Cause = "connecting"
         self._problem = _STARTING
@@ -126,13 +126,13 @@ class ServerWatch:
         """
         async with trio.open_nursery() as nursery:
             if self._spec.database is not None:
-                nursery.start_soon(self._keep_alerts)
-                nursery.start_soon(self.archiving.keep_alerts)
-            nursery.start_soon(self._guard)
+                nursery.start_soon(self._maintain_alerts)
+                nursery.start_soon(self.archiving.run_alert_loop)
+            nursery.start_soon(self._run_fallback_loop)
             pauses = Backoff(first_s=0.25, last_s=15.0)
             while True:
                 began_s = trio.current_time()
-                if await self._try_to_attend() and self._spec.database is None:
+                if await self._try_to_supervise() and self._spec.database is None:
                     break
                 if trio.current_time() - began_s > 15.0:
                     pauses.reset()
@@ -140,20 +140,20 @@ class ServerWatch:
                 await trio.sleep(pauses.next_s())
             nursery.cancel_scope.cancel()
 
-    async def _try_to_attend(self) -> bool:
-        """Run `_attend` once, and return whether it returned normally. Either way, `Fallback` then takes over."""
+    async def _try_to_supervise(self) -> bool:
+        """Run `_supervise` once, and return whether it returned normally. Either way, `Fallback` then takes over."""
         has_returned = is_unfit = is_lost = False
         problem = "the server does not respond"
         try:
             with trio.CancelScope() as self._attempt:
-                await self._attend()
+                await self._supervise()
                 has_returned, problem = True, _NO_LOGIN
         except* _Unfit as errors:
-            is_unfit, problem = True, describe_first(errors)
+            is_unfit, problem = True, describe_first_error(errors)
         except* SessionLost as errors:
-            is_lost, problem = True, f"Hivemind has no session with the server: {describe_first(errors)}"
+            is_lost, problem = True, f"Hivemind has no session with the server: {describe_first_error(errors)}"
         except* (QueryFailed, VolumeError, _Postponed) as errors:
-            problem = describe_first(errors)
+            problem = describe_first_error(errors)
         finally:
             had_session, self._confirmation, self._server = self._confirmation is not None, None, None
         if problem != self._problem and not has_returned:
@@ -163,7 +163,7 @@ class ServerWatch:
         self._cause, self._problem = "unfit" if is_unfit else "failed" if has_failed else "connecting", problem
         return has_returned
 
-    async def _attend(self) -> None:
+    async def _supervise(self) -> None:
         """Open a SQL session and run replication and archiving through it.
 
         Returns when the facts about the server's data change, or after removing Hivemind's settings from a server that
@@ -186,13 +186,13 @@ class ServerWatch:
             await self._check(server)
             async with self._turn:
                 deps = self._make_deps(facts, _UNSEEN if seen is None else "")
-                self._confirmation, self._server = Confirmation(self._app, server, deps), server
+                self._confirmation, self._server = SyncReplication(self._app, server, deps), server
                 self._fallback, self._login_problem = self._make_fallback(), ""
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._confirmation.run)
                 nursery.start_soon(self._keep_checking, server)
                 nursery.start_soon(self._keep_testing_login, server)
-                await self.archiving.keep_archivers(server, data, partial(self._describe_data, facts))
+                await self.archiving.run_archivers(server, data, partial(self._describe_data, facts))
                 nursery.cancel_scope.cancel()
 
     # -- preconditions of both synchronous replication and archiving
@@ -250,7 +250,7 @@ class ServerWatch:
             earlier, failure = failure, await server.test_login()
             self._login_problem = earlier and failure
 
-    # -- while `Confirmation` is not running
+    # -- while `SyncReplication` is not running
 
     def _make_fallback(self) -> Fallback:
         return Fallback(self._app, self._postmaster, self._record, self._has_engine)
@@ -261,7 +261,7 @@ class ServerWatch:
             return True
         return False
 
-    async def _guard(self) -> None:
+    async def _run_fallback_loop(self) -> None:
         while True:
             await trio.sleep(_TICK_S)
             if self._server is not None and self._server.busy_s > STALL_S:
@@ -290,7 +290,7 @@ class ServerWatch:
         if not attempt.is_accepted:
             raise _Postponed(attempt.problem)
 
-    def _describe_data(self, facts: Facts) -> DataFacts:
+    def _describe_data(self, facts: ServerFacts) -> DataFacts:
         state = self._deps.fsm.state
         spec = state.resolve_spec(self._task) if self._task.id in state.tasks else self._spec
         name, directory = locate_in_volume(spec, facts.data_directory) or ("", "")
@@ -305,7 +305,7 @@ class ServerWatch:
             preloaded=facts.preloaded,
         )
 
-    async def _report(self, facts: Facts) -> DataFacts:
+    async def _report(self, facts: ServerFacts) -> DataFacts:
         data, known = self._describe_data(facts), self._deps.fsm.state.databases.get(self._app)
         if known is None or known.data != data:
             attempt = await try_command(self._deps.proposer, ReportDatabase(self._app, self._deps.nodes.node_id, data))
@@ -313,7 +313,7 @@ class ServerWatch:
                 raise _Postponed(f"its data cannot be recorded: {attempt.problem}")
         return data
 
-    def _make_deps(self, facts: Facts, obstacle: str) -> ConfirmationDeps:
+    def _make_deps(self, facts: ServerFacts, obstacle: str) -> SyncReplicationDeps:
         deps = self._deps
 
         async def receive(stream: WalStream, password: str, resumes: bool) -> None:
@@ -332,7 +332,7 @@ class ServerWatch:
             )
             await deps.nodes.call(stream.node_id, RECEIVE, request)
 
-        return ConfirmationDeps(
+        return SyncReplicationDeps(
             **asdict(self._record),
             find_link=deps.find_link,
             receive=receive,
@@ -342,7 +342,7 @@ class ServerWatch:
 
     # -- alerts
 
-    async def _keep_alerts(self) -> None:
+    async def _maintain_alerts(self) -> None:
         alerts = CommitAlerts(self._app, self._record)
         while True:
             await trio.sleep(_TICK_S)
@@ -354,9 +354,11 @@ class ServerWatch:
             is_new = self._cause == "connecting" and (database is None or database.data is None)
             is_serving = confirmation is not None or (fallback.status is not None and not is_new)
             status = confirmation.status if confirmation else fallback.status or ServerStatus(problem=self._problem)
-            await alerts.match_commits(status, is_serving=is_serving, blocked_s=blocked_s)
+            await alerts.reconcile_commits_alert(status, is_serving=is_serving, blocked_s=blocked_s)
             if is_serving:
-                await alerts.match_risk("" if confirmation is None else self._describe_login() or confirmation.risk)
+                await alerts.reconcile_risk_alert(
+                    "" if confirmation is None else self._describe_login() or confirmation.risk
+                )
 
     def _describe_login(self) -> str:
         return self._login_problem and (

@@ -17,7 +17,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from runtime.databases.helpers import Helpers
+from runtime.databases.helpers import HelperContainers
 from runtime.engine.base import ContainerSpec, Engine, Mount
 from runtime.engine.errors import EngineError
 from runtime.trees import remove_tree
@@ -31,7 +31,7 @@ VOLUME, _WORK = "/hivemind-volume", "/hivemind-work"
 ROOT = "0:0"
 _BENCH = "bench-"
 _REMOVAL_S = 30.0
-_LONGEST_OUTPUT_BYTES = 64 << 10
+_MAX_OUTPUT_BYTES = 64 << 10
 _LOG_LINES = 20
 
 
@@ -44,7 +44,7 @@ def mount_copy(engine_name: str) -> Mount:
     return Mount(kind="volume", source=engine_name, target=VOLUME, is_scratch=True)
 
 
-class Bench:
+class WorkContainer:
     """A running helper container in which the functions of workbench.sh can be called.
 
     `mounts` and `variables` are the mounts and environment variables that those functions use.
@@ -66,7 +66,7 @@ class Bench:
                     if received[0] == "stderr":
                         stderr.add(received[1])
                     else:
-                        output = (output + received[1])[-_LONGEST_OUTPUT_BYTES:]
+                        output = (output + received[1])[-_MAX_OUTPUT_BYTES:]
                 status = await command.exit_code()
         if status != 0:
             raise DatabaseFailed(stderr.explain("PostgreSQL has failed"))
@@ -86,7 +86,7 @@ class Bench:
 class Workbench:
     """Creates the helper containers and their shared work directories, which are under `root` on this node."""
 
-    def __init__(self, helpers: Helpers, root: Path) -> None:
+    def __init__(self, helpers: HelperContainers, root: Path) -> None:
         self._helpers = helpers
         self._root = root
         self._in_use: set[str] = set()
@@ -106,7 +106,7 @@ class Workbench:
             await self._helpers.ensure_image(app)
 
     @contextmanager
-    def _take_key(self) -> Iterator[str]:
+    def _reserve_key(self) -> Iterator[str]:
         self._in_use.add(key := f"{_BENCH}{secrets.token_hex(5)}")
         try:
             yield key
@@ -116,7 +116,7 @@ class Workbench:
     @asynccontextmanager
     async def make_folder(self) -> AsyncIterator[Path]:
         """Yield an empty directory that every user of a container may write to. Raises DatabaseFailed."""
-        with self._take_key() as key:
+        with self._reserve_key() as key:
             folder = trio.Path(self._root / key)
             with translate_errors():
                 await trio.Path(self._root).mkdir(mode=0o700, exist_ok=True)
@@ -128,7 +128,9 @@ class Workbench:
                 with trio.CancelScope(shield=True), translate_errors():
                     await trio.to_thread.run_sync(remove_tree, Path(folder))
 
-    def open(self, app: AppSpec, engine_name: str, work: Path, **variables: str) -> AbstractAsyncContextManager[Bench]:
+    def open(
+        self, app: AppSpec, engine_name: str, work: Path, **variables: str
+    ) -> AbstractAsyncContextManager[WorkContainer]:
         """Yield a helper container with the image and limits of `app` that mounts the volume copy `engine_name`.
 
         Raises DatabaseFailed.
@@ -142,7 +144,7 @@ class Workbench:
         work: Path,
         variables: Mapping[str, str],
         like: ContainerSpec | None = None,
-    ) -> AbstractAsyncContextManager[Bench]:
+    ) -> AbstractAsyncContextManager[WorkContainer]:
         """Like `open`, but with `mounts` instead of the volume copy, plus the mounts and environment of `like`."""
         container = ContainerSpec(
             name="",
@@ -157,21 +159,21 @@ class Workbench:
         return self._start(app, container, (*mounts, Mount(kind="bind", source=str(work), target=_WORK)), variables)
 
     def open_beside(
-        self, other: Bench, app: AppSpec, container: ContainerSpec, **variables: str
-    ) -> AbstractAsyncContextManager[Bench]:
+        self, other: WorkContainer, app: AppSpec, container: ContainerSpec, **variables: str
+    ) -> AbstractAsyncContextManager[WorkContainer]:
         """Start and yield `container`, with its own command, sharing the volume copy and work directory of `other`."""
         return self._start(app, container, other.mounts, variables)
 
     @asynccontextmanager
     async def _start(
         self, app: AppSpec, container: ContainerSpec, mounts: Sequence[Mount], variables: Mapping[str, str]
-    ) -> AsyncIterator[Bench]:
-        with self._take_key() as key:
+    ) -> AsyncIterator[WorkContainer]:
+        with self._reserve_key() as key:
             try:
                 with translate_errors():
                     wanted = replace(container, mounts=(*container.mounts, *mounts))
                     engine_id = await self._helpers.start(key, app, wanted)
-                yield Bench(self._helpers.engine, engine_id, mounts, variables)
+                yield WorkContainer(self._helpers.engine, engine_id, mounts, variables)
             finally:
                 with trio.move_on_after(_REMOVAL_S, shield=True), translate_errors():
                     await self._helpers.remove(key)

@@ -12,7 +12,7 @@ from msgspec import Struct
 _GROUP_WRITES = stat.S_ISGID | stat.S_IRWXG
 """The mode bits for group write access. With setgid, new files inherit the directory's group."""
 
-_MARK = "trusted.hivemind.group"
+_GROUP_XATTR = "trusted.hivemind.group"
 """The extended attribute that records the group last applied to a volume's files. Containers cannot set it."""
 
 
@@ -35,7 +35,7 @@ class Access(Struct, frozen=True, kw_only=True):
         return mode if self.gid is None else mode | _GROUP_WRITES
 
 
-def open_directory(directory: Path, access: Access) -> None:
+def apply_access(directory: Path, access: Access) -> None:
     """Apply `access` to a directory. A group is also applied recursively, but only once per group.
 
     Applying it only once lets a container choose other permissions for its files later, as databases do. The marker is
@@ -44,29 +44,29 @@ def open_directory(directory: Path, access: Access) -> None:
     if access.owner is not None and directory.stat().st_uid == 0:
         os.chown(directory, access.owner, -1)
     mark = str(access.gid).encode()
-    if access.gid is not None and _mark_of(directory) == mark:
+    if access.gid is not None and _read_group_xattr(directory) == mark:
         return
     status = directory.stat()
     mode = access.mode_after(status.st_mode)
     if stat.S_IMODE(status.st_mode) != mode or access.gid not in (None, status.st_gid):
         if access.gid is not None:
-            _give_contents(directory, access.gid)
+            _grant_group_recursively(directory, access.gid)
             os.chown(directory, -1, access.gid)
         directory.chmod(mode)
     if access.gid is not None:
         # Without extended attributes, the directory's own permissions serve as the marker.
         with suppress(OSError):
-            os.setxattr(directory, _MARK, mark)
+            os.setxattr(directory, _GROUP_XATTR, mark)
 
 
-def _mark_of(directory: Path) -> bytes:
+def _read_group_xattr(directory: Path) -> bytes:
     try:
-        return os.getxattr(directory, _MARK)
+        return os.getxattr(directory, _GROUP_XATTR)
     except OSError:
         return b""
 
 
-def _give_contents(directory: Path, gid: int) -> None:
+def _grant_group_recursively(directory: Path, gid: int) -> None:
     """Give the group read and write access to everything below `directory`.
 
     Symbolic links are never followed, even if a container swaps one in for a file during the walk. Files that are
@@ -75,10 +75,10 @@ def _give_contents(directory: Path, gid: int) -> None:
     for _, folders, files, folder in os.fwalk(directory, follow_symlinks=False):
         for name in (*folders, *files):
             with suppress(FileNotFoundError):
-                _give(name, folder, gid)
+                _grant_group(name, folder, gid)
 
 
-def _give(name: str, folder: int, gid: int) -> None:
+def _grant_group(name: str, folder: int, gid: int) -> None:
     os.chown(name, -1, gid, dir_fd=folder, follow_symlinks=False)
     mode = os.lstat(name, dir_fd=folder).st_mode
     if stat.S_ISDIR(mode) or stat.S_ISREG(mode):

@@ -25,7 +25,7 @@ PortProtocol = Literal["tcp", "udp"]
 PullPolicy = Literal["missing", "always", "never"]
 
 
-OF_CONTAINER = "container:"
+CONTAINER_MODE_PREFIX = "container:"
 """The prefix of the network mode ``container:ID``, which shares another container's network."""
 HOLDER_IMAGE = "localhost/hivemind/holder:1"
 """The image of the pause container, which only sleeps and holds the network namespace of a replica.
@@ -148,7 +148,7 @@ class ContainerSpec(Struct, frozen=True, kw_only=True):
     def network_of(self) -> str | None:
         """The id of the container whose network this one shares."""
         mode = self.network or ""
-        return mode.removeprefix(OF_CONTAINER) if mode.startswith(OF_CONTAINER) else None
+        return mode.removeprefix(CONTAINER_MODE_PREFIX) if mode.startswith(CONTAINER_MODE_PREFIX) else None
 
     @property
     def writes(self) -> frozenset[str]:
@@ -286,7 +286,7 @@ class EngineEvent(Struct, frozen=True, kw_only=True):
     exit_code: int | None = None
 
 
-class ImageCheck(Struct, frozen=True, kw_only=True):
+class ImageHealthCheck(Struct, frozen=True, kw_only=True):
     """The HEALTHCHECK of an image: a command to run in the container, which passes if it exits with code 0."""
 
     command: tuple[str, ...]
@@ -311,7 +311,7 @@ class ImageRef(Struct, frozen=True, kw_only=True):
     image_id: str
     digest: str | None
     architecture: str
-    health_check: ImageCheck | None = None
+    health_check: ImageHealthCheck | None = None
     pulled: bool = False
     volumes: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()

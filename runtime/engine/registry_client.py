@@ -34,9 +34,9 @@ _Write = Callable[[bytes], Awaitable[object]]
 MAX_DOCUMENT_BYTES = 16 * 1024 * 1024
 """The maximum size of a manifest, a token, or all pages of a tag list. Registries accept manifests of 4 MiB."""
 _MAX_REDIRECTS = 10
-_PAUSES_S = (0.5, 1.0, 2.0, 4.0)
+_RETRY_DELAYS_S = (0.5, 1.0, 2.0, 4.0)
 """The delay before each retry of a request, unless the registry asks for a longer one."""
-_BUSY = (429, 502, 503, 504)
+_RETRYABLE_STATUSES = (429, 502, 503, 504)
 _TOKEN_LIFETIME_S = 60.0
 """The lifetime of a token whose server does not state one, as in the specification."""
 _TOKEN_MARGIN_S = 5.0
@@ -98,7 +98,7 @@ class _Error(Struct, frozen=True):
     message: str | None = None
 
 
-class _Failure(Struct, frozen=True):
+class _ErrorBody(Struct, frozen=True):
     """An error response body, in any of three formats.
 
     The OCI specification uses `errors`, Docker Hub uses `details`, and OAuth 2 uses `error_description`.
@@ -109,12 +109,12 @@ class _Failure(Struct, frozen=True):
     error_description: str | None = None
 
 
-class _Answer(Struct, frozen=True):
+class _BufferedResponse(Struct, frozen=True):
     response: httpx2.Response
     body: bytes
 
 
-class _Grant(Struct, frozen=True):
+class _CachedAuthorization(Struct, frozen=True):
     """A cached Authorization header value and its expiry time."""
 
     authorization: str
@@ -154,7 +154,7 @@ class RegistryClient:
         self._patience_s = patience_s
         # By server, repository and kind of request: ACR has different scopes for tags and for content.
         self._challenges: dict[tuple[str, str, bool], Challenge] = {}
-        self._grants: dict[tuple[str, Challenge], _Grant] = {}
+        self._grants: dict[tuple[str, Challenge], _CachedAuthorization] = {}
 
     async def resolve(self, repository: str, reference: str) -> str | None:
         """Resolve a tag or digest to a digest, or return None if the registry does not report it.
@@ -204,8 +204,8 @@ class RegistryClient:
             if (link := answer.response.links.get("next")) is None:
                 return tags
             url, size = _join(answer.response.url, link["url"]), size + len(answer.body)
-            if _server(url) not in (_server(self._url), _server(answer.response.url)):
-                raise RegistryError(f"has the next page of tags at {_server(url)}; expected the same host")
+            if _format_origin(url) not in (_format_origin(self._url), _format_origin(answer.response.url)):
+                raise RegistryError(f"has the next page of tags at {_format_origin(url)}; expected the same host")
             if url in seen or size > MAX_DOCUMENT_BYTES:
                 raise RegistryError("sent a list of tags that does not end")
             seen.add(url)
@@ -230,12 +230,12 @@ class RegistryClient:
         is_list: bool = False,
         is_blob: bool = False,
         write: _Write | None = None,
-    ) -> _Answer:
+    ) -> _BufferedResponse:
         """Send a request, authenticating when challenged, and return the successful response."""
 
         def build(place: httpx2.URL) -> httpx2.Request:
             headers = {} if is_list or is_blob else {"Accept": _ACCEPT}
-            challenge = self._challenges.get((_server(place), repository, is_list))
+            challenge = self._challenges.get((_format_origin(place), repository, is_list))
             if challenge is not None and (grant := self._find_grant(place, challenge)) is not None:
                 headers["Authorization"] = grant.authorization
             return self._http.build_request(method, place, headers=headers)
@@ -250,10 +250,10 @@ class RegistryClient:
                 break
             if challenge.realm and not challenge.scopes:
                 challenge = Challenge(challenge.realm, challenge.service, (f"repository:{repository}:pull",))
-            key = (_server(url), challenge)
+            key = (_format_origin(url), challenge)
             if key in granted:
                 break
-            self._challenges[_server(url), repository, is_list] = challenge
+            self._challenges[_format_origin(url), repository, is_list] = challenge
             known = self._find_grant(url, challenge)
             if known is None or known.authorization == response.request.headers.get("Authorization"):
                 if not challenge.realm and self._find_login(url) is None:
@@ -264,29 +264,29 @@ class RegistryClient:
             raise self._explain(answer, url)
         return answer
 
-    def _find_grant(self, url: httpx2.URL, challenge: Challenge) -> _Grant | None:
-        grant = self._grants.get((_server(url), challenge))
+    def _find_grant(self, url: httpx2.URL, challenge: Challenge) -> _CachedAuthorization | None:
+        grant = self._grants.get((_format_origin(url), challenge))
         return grant if grant is not None and anyio.current_time() < grant.until_s else None
 
     def _find_login(self, url: httpx2.URL) -> tuple[str, str] | None:
         """Return the credentials for challenges from `url`, or None for a server that the registry redirected to."""
-        return self._login if _server(url) == _server(self._url) else None
+        return self._login if _format_origin(url) == _format_origin(self._url) else None
 
-    async def _log_in(self, url: httpx2.URL, challenge: Challenge) -> _Grant:
+    async def _log_in(self, url: httpx2.URL, challenge: Challenge) -> _CachedAuthorization:
         """Obtain an Authorization header that satisfies the challenge from `url`."""
         login = self._find_login(url)
         if not challenge.realm:
             assert login is not None
-            return _Grant(basic_authorization(*login), math.inf)
+            return _CachedAuthorization(basic_authorization(*login), math.inf)
         realm = _join(url, challenge.realm)
         is_local = _is_loopback(realm) and _is_loopback(url)
         if realm.scheme != "https" and not is_local and not (self._is_plain and realm.host == self._url.host):
-            raise RegistryError(f"is not safe: its credentials would go to {_server(realm)} in plain text")
+            raise RegistryError(f"is not safe: its credentials would go to {_format_origin(realm)} in plain text")
         service: Mapping[str, str] = {"service": challenge.service} if challenge.service else {}
         query = realm.copy_merge_params({**service, "scope": list(challenge.scopes)})
 
         def build(place: httpx2.URL) -> httpx2.Request:
-            if login is None or _server(place) != _server(realm):
+            if login is None or _format_origin(place) != _format_origin(realm):
                 return self._http.build_request("GET", place)
             if login[0]:
                 return self._http.build_request("GET", place, headers={"Authorization": basic_authorization(*login)})
@@ -295,7 +295,7 @@ class RegistryClient:
 
         answer = await self._follow(build, realm if login is not None and not login[0] else query, MAX_DOCUMENT_BYTES)
         if answer.response.status_code == 404:
-            raise RegistryError(f"names the token server {_server(realm)}, which responded with 404")
+            raise RegistryError(f"names the token server {_format_origin(realm)}, which responded with 404")
         if not answer.response.is_success:
             raise self._explain(answer, url)
         document = _decode(answer.body, _Token, "token")
@@ -303,7 +303,7 @@ class RegistryClient:
         if not re.fullmatch(r"[!-~]+", token):
             raise RegistryError("sent no valid token")
         lifetime_s = max(document.expires_in or 0.0, _TOKEN_LIFETIME_S)
-        return _Grant(f"Bearer {token}", anyio.current_time() + lifetime_s - _TOKEN_MARGIN_S)
+        return _CachedAuthorization(f"Bearer {token}", anyio.current_time() + lifetime_s - _TOKEN_MARGIN_S)
 
     async def _follow(
         self,
@@ -313,12 +313,12 @@ class RegistryClient:
         *,
         may_downgrade: bool = False,
         write: _Write | None = None,
-    ) -> _Answer:
+    ) -> _BufferedResponse:
         """Send a request, following redirects and retrying while the server is busy.
 
         `build` creates the request for each URL, and so decides which credentials that URL gets.
         """
-        pauses_s, patience_s, redirects = list(_PAUSES_S), self._patience_s, 0
+        pauses_s, patience_s, redirects = list(_RETRY_DELAYS_S), self._patience_s, 0
         while True:
             answer = await self._send(build(url), max_bytes, write)
             response = answer.response
@@ -327,9 +327,9 @@ class RegistryClient:
                 if redirects > _MAX_REDIRECTS:
                     raise RegistryError(f"redirects more than {_MAX_REDIRECTS} times")
                 if (before.scheme, url.scheme) == ("https", "http") and not may_downgrade:
-                    raise RegistryError(f"is not safe: it redirects to {_server(url)} in plain text")
+                    raise RegistryError(f"is not safe: it redirects to {_format_origin(url)} in plain text")
                 continue
-            if response.status_code not in _BUSY or not pauses_s:
+            if response.status_code not in _RETRYABLE_STATUSES or not pauses_s:
                 return answer
             pause_s = max(pauses_s.pop(0), parse_retry_after_s(response))
             if pause_s > patience_s:
@@ -337,7 +337,7 @@ class RegistryClient:
             patience_s -= pause_s
             await anyio.sleep(pause_s)
 
-    async def _send(self, request: httpx2.Request, max_bytes: int, write: _Write | None) -> _Answer:
+    async def _send(self, request: httpx2.Request, max_bytes: int, write: _Write | None) -> _BufferedResponse:
         """Send a single HTTP request and read its body, up to `max_bytes`.
 
         If `write` is given, the body of a successful response is streamed to it instead of being buffered.
@@ -356,11 +356,13 @@ class RegistryClient:
                     if size > max_bytes:
                         raise RegistryError(f"sent too much: expected {max_bytes >> 20} MiB at most")
         except REQUEST_ERRORS as error:
-            where = "" if _server(request.url) == _server(self._url) else f" at {_server(request.url)}"
+            where = (
+                "" if _format_origin(request.url) == _format_origin(self._url) else f" at {_format_origin(request.url)}"
+            )
             raise RegistryError(f"cannot be reached{where}: {describe_error(error)}") from None
-        return _Answer(response, await _run_by_size(size, lambda: b"".join(pieces)))
+        return _BufferedResponse(response, await _run_in_thread_if_large(size, lambda: b"".join(pieces)))
 
-    def _explain(self, answer: _Answer, url: httpx2.URL) -> RegistryError:
+    def _explain(self, answer: _BufferedResponse, url: httpx2.URL) -> RegistryError:
         """Return the error for a failed request to `url`, or to its token server."""
         status, message = answer.response.status_code, _read_message(answer.body)
         if self._login is not None and self._login[1]:
@@ -368,8 +370,8 @@ class RegistryClient:
         said = f"({status}): {message[:300]}" if message else f"({status})"
         if status == 404:
             return NotInRegistry(f"did not find it {said}")
-        if _server(url) != _server(self._url):
-            return RegistryError(f"redirects to {_server(url)}, which failed {said}")
+        if _format_origin(url) != _format_origin(self._url):
+            return RegistryError(f"redirects to {_format_origin(url)}, which failed {said}")
         if status in (401, 403):
             return AccessRefused(
                 f"refused {'access without credentials' if self._login is None else 'the credentials'} {said}"
@@ -384,7 +386,7 @@ def basic_authorization(username: str, password: str | None) -> str:
     return "Basic " + base64.b64encode(f"{username}:{password or ''}".encode()).decode()
 
 
-def _server(url: httpx2.URL) -> str:
+def _format_origin(url: httpx2.URL) -> str:
     """Return a URL's scheme, host and port. Messages show only this much, because the query may hold a signature."""
     return f"{url.scheme}://{url.netloc.decode()}"
 
@@ -417,7 +419,7 @@ def _decode(body: bytes, kind: type[T], name: str) -> T:
 def _read_message(body: bytes) -> str:
     """Extract the error message from a response body as one printable line, or "" if the format is unknown."""
     try:
-        failure = _decode(body, _Failure, "error")
+        failure = _decode(body, _ErrorBody, "error")
     except RegistryError:
         return ""
     texts = [*(each.message or each.code for each in failure.errors or ()), failure.details, failure.error_description]
@@ -427,11 +429,11 @@ def _read_message(body: bytes) -> str:
 
 async def _check_digest(content: bytes, digest: str) -> None:
     algorithm = digest.partition(":")[0]
-    found = f"{algorithm}:{await _run_by_size(len(content), lambda: hashlib.new(algorithm, content).hexdigest())}"
+    found = f"{algorithm}:{await _run_in_thread_if_large(len(content), lambda: hashlib.new(algorithm, content).hexdigest())}"
     if found != digest:
         raise RegistryError(f"sent other content than {digest}: its digest is {found}")
 
 
-async def _run_by_size(size: int, work: Callable[[], T]) -> T:
+async def _run_in_thread_if_large(size: int, work: Callable[[], T]) -> T:
     """Run `work`, which processes `size` bytes, in a thread if it would block the event loop for milliseconds."""
     return await anyio.to_thread.run_sync(work) if size > 1024 * 1024 else work()

@@ -55,7 +55,7 @@ class NoLogins:
         return None
 
 
-def place_of(text: str) -> str:
+def normalize_registry_prefix(text: str) -> str:
     """Normalize a user-supplied registry host or URL, such as ``https://index.docker.io/v1/`` to ``docker.io``."""
     host, _, path = text.strip().rpartition("://")[2].rstrip("/").partition("/")
     host = _HUB if host.lower() in _HUB_NAMES else host.lower()
@@ -64,16 +64,16 @@ def place_of(text: str) -> str:
 
 def api_host(host: str) -> str:
     """Return the host that serves a registry's API. For Docker Hub, it differs from the host in image names."""
-    return "registry-1.docker.io" if place_of(host) == _HUB else host
+    return "registry-1.docker.io" if normalize_registry_prefix(host) == _HUB else host
 
 
-def is_place(place: str) -> bool:
+def is_registry_prefix(place: str) -> bool:
     """Return whether `place` starts with a registry host. Without a dot or a port, it would be a Docker Hub user."""
     host = place.partition("/")[0]
     return "." in host or ":" in host or host == "localhost"
 
 
-def usual_username(place: str) -> str:
+def default_username(place: str) -> str:
     """Return the user name that a registry expects with a token, for secrets that specify no user name."""
     host = place.partition("/")[0]
     if host.endswith(".amazonaws.com"):
@@ -83,10 +83,10 @@ def usual_username(place: str) -> str:
     return "token"
 
 
-def best_place(image: str, places: Iterable[str]) -> str | None:
+def find_longest_prefix(image: str, places: Iterable[str]) -> str | None:
     """Return the longest of `places` that is a prefix of the normalized image name, or None."""
     host, _, path = repository(image).partition("/")
-    name = f"{place_of(host)}/{path}"
+    name = f"{normalize_registry_prefix(host)}/{path}"
     return max((place for place in places if f"{name}/".startswith(f"{place}/")), key=len, default=None)
 
 

@@ -33,10 +33,10 @@ Amount = int | Literal["auto", "off"]
 GROUP = "hivemind"
 SLICE = "hivemind.slice"
 _BASE_BYTES = 256 << 20
-_MOST_BYTES = 2 << 30
+_MAX_RESERVE_BYTES = 2 << 30
 _PIDS = 4096
 """Docker takes about 12 threads for each container, and a node has up to 253."""
-_LEAST: Mapping[Controller, int] = {"memory": 64 << 20, "pids": 64}
+_MIN_FOR_CONTAINERS: Mapping[Controller, int] = {"memory": 64 << 20, "pids": 64}
 """The minimum to leave for containers. A reserve that leaves less is treated as a mistake."""
 _PROPERTIES: Mapping[Controller, str] = {"memory": "MemoryMax", "pids": "TasksMax"}
 _SYSTEMCTL_TIMEOUT_S = 20.0
@@ -58,7 +58,7 @@ class ReserveSettings(Struct, frozen=True):
     pids: Amount = "auto"
 
 
-class Placement(Struct, frozen=True):
+class CgroupPlacement(Struct, frozen=True):
     """How the engine creates its containers' cgroups.
 
     `obstacle` says why the containers cannot share a parent cgroup, or is "" if they can.
@@ -79,7 +79,7 @@ class Limits(Struct, frozen=True):
     problems: tuple[str, ...] = ()
 
     @property
-    def pids_of_one(self) -> int | None:
+    def pids_per_container(self) -> int | None:
         """The default pids limit of one container: half of the total, so that it cannot starve the others."""
         return self.amounts["pids"] // 2 if "pids" in self.amounts else None
 
@@ -93,10 +93,12 @@ def default_reserve(controller: Controller, capacity: int) -> int:
     It is capped at a quarter of the capacity, which on a small machine is no more than the daemon, the engine and the
     system use anyway.
     """
-    return min(capacity // 4, min(_MOST_BYTES, _BASE_BYTES + capacity // 32) if controller == "memory" else _PIDS)
+    return min(
+        capacity // 4, min(_MAX_RESERVE_BYTES, _BASE_BYTES + capacity // 32) if controller == "memory" else _PIDS
+    )
 
 
-def plan_limits(settings: ReserveSettings, placement: Placement, cgroups: Cgroups) -> Limits:
+def plan_limits(settings: ReserveSettings, placement: CgroupPlacement, cgroups: Cgroups) -> Limits:
     """Compute the desired combined limits for this machine, without applying them."""
     wanted: dict[Controller, Amount] = {"memory": settings.memory, "pids": settings.pids}
     if set(wanted.values()) == {"off"}:
@@ -116,7 +118,7 @@ def plan_limits(settings: ReserveSettings, placement: Placement, cgroups: Cgroup
             problems.append(f"the machine's capacity of {controller} is unknown: {error}")
             continue
         left = capacity - (default_reserve(controller, capacity) if amount == "auto" else amount)
-        if left < _LEAST[controller]:
+        if left < _MIN_FOR_CONTAINERS[controller]:
             left = capacity - default_reserve(controller, capacity)
             has = _amount_text(controller, capacity)
             problems.append(f"reserved_{controller} leaves containers too little of {has}, so the default applies")
@@ -154,10 +156,10 @@ class Reserve:
         self._settings = settings
         self._systemctl = systemctl
         self._lock = anyio.Lock()
-        self._last: tuple[Placement, Limits] | None = None
+        self._last: tuple[CgroupPlacement, Limits] | None = None
         self._retry_at_s = 0.0
 
-    async def ensure(self, placement: Placement) -> Limits:
+    async def ensure(self, placement: CgroupPlacement) -> Limits:
         """Apply the parent cgroup's limits, and return the limits that the kernel then reports.
 
         Problems are logged, never raised. Call this before every container start, because anyone may remove an empty
@@ -176,13 +178,13 @@ class Reserve:
                 log.warning("reserve_not_kept", reason=problem)
         return limits
 
-    async def recall(self, placement: Placement) -> Limits:
+    async def recall(self, placement: CgroupPlacement) -> Limits:
         """Return the cached result of `ensure`, or call `ensure` again if that result had problems."""
         if self._last and self._last[0] == placement and not self._last[1].problems:
             return self._last[1]
         return await self.ensure(placement)
 
-    def _apply(self, placement: Placement) -> Limits:
+    def _apply(self, placement: CgroupPlacement) -> Limits:
         plan, group = plan_limits(self._settings, placement, self.cgroups), placement.group
         if not plan.amounts and (placement.obstacle or self.cgroups.obstacle):
             return plan
@@ -216,7 +218,7 @@ class Reserve:
                 drop_in.unlink()
                 raise
 
-    def _set_limit(self, controller: Controller, placement: Placement, limit: int | None) -> None:
+    def _set_limit(self, controller: Controller, placement: CgroupPlacement, limit: int | None) -> None:
         """Set one limit of the parent cgroup and verify that it took effect. Raises OSError."""
         group = placement.group
         if controller == "memory" and limit is not None and (used := self.cgroups.memory_bytes(group)) > limit:

@@ -114,7 +114,7 @@ class ContainerGateway:
 
 
 def _id_of(task: Task, container: str) -> str:
-    return labels.beside(task.id, container) if container else task.id
+    return labels.side_container_id(task.id, container) if container else task.id
 
 
 def _node_of(task: Task) -> str:

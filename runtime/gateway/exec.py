@@ -144,7 +144,7 @@ async def _relay(command: ExecStream, stream: PeerStream) -> None:
     failure: Exception | None = None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_receive_input, command, stream, nursery.cancel_scope)
-        nursery.start_soon(_end_with_client, stream, nursery.cancel_scope)
+        nursery.start_soon(_cancel_on_disconnect, stream, nursery.cancel_scope)
         try:
             await _send_output(command, stream)
         except Exception as error:
@@ -168,7 +168,7 @@ async def _receive_input(command: ExecStream, stream: PeerStream, scope: trio.Ca
     scope.cancel()
 
 
-async def _end_with_client(stream: PeerStream, scope: trio.CancelScope) -> None:
+async def _cancel_on_disconnect(stream: PeerStream, scope: trio.CancelScope) -> None:
     """Cancel `scope` when the client disconnects.
 
     This is needed when the command does not read its input, because the end of the input stream is then never read

@@ -33,9 +33,9 @@ from runtime.gateway.exec import EXEC, PORT, ExecRequest, PortRequest
 from runtime.gateway.logs import LOGS, LogRequest
 from runtime.gateway.ports import open_port
 from runtime.logs.former_container import FormerContainer
-from runtime.logs.kept_logs import KeptLogs
+from runtime.logs.kept_logs import RetainedLogs
 from runtime.logs.read_ahead import read_ahead
-from runtime.logs.search import After, Matching
+from runtime.logs.search import MatchingLines, PrependedLines
 from runtime.node.node_vitals import NodeVitals
 from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.peers.pieces import declare_download, declare_upload
@@ -106,7 +106,7 @@ class NodeContainers:
         tasks: TaskContainers,
         engine: Engine,
         history: Callable[[], list[NodeVitals]],
-        kept_logs: KeptLogs | None = None,
+        kept_logs: RetainedLogs | None = None,
     ) -> None:
         self._tasks = tasks
         self._kept_logs = kept_logs
@@ -179,14 +179,14 @@ class NodeContainers:
             now_s = time.time()
             until_s = now_s if request.until_s is None else min(now_s, request.until_s)
             async with self._all_lines(replace(request, tail=None, until_s=until_s, follow=False)) as lines:
-                async for found in Matching(lines, search):
+                async for found in MatchingLines(lines, search):
                     first += found
             if not request.follow:
-                yield After(list(first))
+                yield PrependedLines(list(first))
                 return
             request = replace(request, tail=None, since_s=max(now_s, request.since_s or now_s))
         async with self._all_lines(request) as lines:
-            yield After(list(first), Matching(lines, search))
+            yield PrependedLines(list(first), MatchingLines(lines, search))
 
     @asynccontextmanager
     async def _all_lines(self, request: LogRequest) -> AsyncIterator[AsyncIterator[LogLines]]:
@@ -240,7 +240,7 @@ class NodeContainers:
         engine_id = self._engine_id(request.task_id)
         with _translated(request.task_id, request.path):
             async with self._engine.read_files(engine_id, request.path) as pieces:
-                yield _TranslatedPieces(pieces, request.task_id)
+                yield _TranslatedChunks(pieces, request.task_id)
 
     async def write_files(self, request: FileRequest, pieces: AsyncIterator[bytes]) -> None:
         engine_id = self._engine_id(request.task_id)
@@ -248,7 +248,7 @@ class NodeContainers:
             await self._engine.write_files(engine_id, request.path, pieces)
 
 
-class _TranslatedPieces(AsyncIterator[bytes]):
+class _TranslatedChunks(AsyncIterator[bytes]):
     """An iterator over an archive's chunks from an engine, which translates errors to GatewayError."""
 
     def __init__(self, pieces: AsyncIterator[bytes], task_id: str) -> None:

@@ -11,7 +11,7 @@ import trio
 from msgspec import Struct
 
 from runtime.container_access import GatewayError, LogLines, LogSearch, NodeUnreachable
-from runtime.logs.search import Matching
+from runtime.logs.search import MatchingLines
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameReader, send_frame
@@ -48,7 +48,7 @@ async def _read_remote_log(nodes: Nodes, node_id: str, request: LogRequest) -> A
         async with nodes.open_stream(node_id, LOGS.name, request) as stream:
             lines = _RemoteLines(node_id, FrameReader(stream))
             await lines.begin()
-            yield lines if request.search is None else Matching(lines, request.search)
+            yield lines if request.search is None else MatchingLines(lines, request.search)
 
 
 class _LinesResponse(Struct, frozen=True):

@@ -81,7 +81,7 @@ def _shorten(message: str) -> str:
     return _EARLIER_LINES.sub(r"\1", message)
 
 
-class Checkup:
+class HealthAggregator:
     """The state of all health checks during one run of a container.
 
     The caller runs the checks listed in `due`, and records their results here.
@@ -109,9 +109,9 @@ class Checkup:
         own = Health.HEALTHY if since.health is Health.UNREADY and since.check != "health_check" else since.health
         # Nothing is known about the readiness of an unhealthy container.
         ready = {Health.UNREADY: Health.UNHEALTHY, Health.UNHEALTHY: Health.STARTING}.get(since.health, since.health)
-        self._track("startup_check", _patient(checks.startup, float("inf")), Health.STARTING, now_s)
+        self._track("startup_check", _with_min_start_period(checks.startup, float("inf")), Health.STARTING, now_s)
         self._track("health_check", checks.health, own, now_s)
-        self._track("readiness_check", _patient(checks.readiness, READY_WITHIN_S), ready, now_s)
+        self._track("readiness_check", _with_min_start_period(checks.readiness, READY_WITHIN_S), ready, now_s)
         self._culprit = self._combined()[1]
 
     def _track(self, name: CheckName, plan: ProbePlan | None, health: Health, now_s: float) -> None:
@@ -150,9 +150,9 @@ class Checkup:
     def record_post_start(self, problem: str, now_s: float) -> Verdict:
         """Apply the result of `post_start`; `problem` is "" if it has succeeded."""
         if problem:
-            return self._conclude(blame_check(Health.UNHEALTHY, POST_START, f"{POST_START}: {problem}"), now_s)
+            return self._record_verdict(blame_check(Health.UNHEALTHY, POST_START, f"{POST_START}: {problem}"), now_s)
         self.awaits_post_start, self._has_waited = False, True
-        return self._conclude(Verdict(Health.STARTING if self.due else Health.HEALTHY), now_s)
+        return self._record_verdict(Verdict(Health.STARTING if self.due else Health.HEALTHY), now_s)
 
     def record(self, name: CheckName, problem: str, now_s: float) -> Verdict:
         """Apply the result of a probe, and return the new verdict. `problem` is "" if the probe has passed."""
@@ -161,19 +161,23 @@ class Checkup:
         self._failures[name] = 0 if passed else self._failures.get(name, 0) + 1
         if name == "startup_check" and passed:
             self._awaits_startup, self._has_waited = False, True
-        self._startup_failed = self._awaits_startup and self._is_late(now_s)
+        self._startup_failed = self._awaits_startup and self._has_startup_timed_out(now_s)
         message = f"{name}: {problem}" if problem and self._is_named else problem
         self._messages[name] = _shorten(message)
         health, culprit = self._combined()
         verdict = self.verdict
-        if health is not verdict.health or culprit != self._culprit or (culprit == name and self._is_told(name)):
+        if (
+            health is not verdict.health
+            or culprit != self._culprit
+            or (culprit == name and self._should_report_failure(name))
+        ):
             self._culprit = culprit
             reason = "" if culprit is None else self._messages.get(culprit, "")
             if reason and health in (Health.STARTING, Health.UNREADY) and not self._is_named:
                 # A bare "exit code 1" would read as a crash of the container.
                 reason = f"its health check has not passed yet: {reason}"
             verdict = blame_check(health, culprit, reason) if culprit and reason else Verdict(health)
-        return self._conclude(verdict, now_s, message)
+        return self._record_verdict(verdict, now_s, message)
 
     def _combined(self) -> tuple[Health, CheckName | None]:
         """Return the container's overall health, and the name of the check whose failures caused it, if any."""
@@ -188,7 +192,7 @@ class Checkup:
             return self._health_by("health_check")
         return self._health_by("readiness_check")
 
-    def _is_late(self, now_s: float) -> bool:
+    def _has_startup_timed_out(self, now_s: float) -> bool:
         """Return whether the startup check has used up both its allowed failures and its allowed time.
 
         It may be probed more often than its interval, so that containers get traffic soon after starting. That must not
@@ -202,21 +206,21 @@ class Checkup:
         health = self._trackers[name].health
         if health is Health.STARTING:
             is_long = self._is_named or self.plan(name).rules.awaits_first_pass
-            return health, name if is_long and self._failures.get(name, 0) >= _TOLD_FROM else None
+            return health, name if is_long and self._failures.get(name, 0) >= _MIN_REPORTED_FAILURES else None
         if health is Health.UNHEALTHY and name == "readiness_check":
             health = Health.UNREADY
         return health, None if health is Health.HEALTHY else name
 
-    def _is_told(self, name: CheckName) -> bool:
+    def _should_report_failure(self, name: CheckName) -> bool:
         """Return whether to report a starting container's latest failure: only the 2nd, 4th, 8th and so on.
 
         Each report is an entry in the cluster's Raft log. The local history has all failures.
         """
         failures = self._failures[name]
         starting = self._trackers[name].health is Health.STARTING
-        return starting and failures >= _TOLD_FROM and failures & (failures - 1) == 0
+        return starting and failures >= _MIN_REPORTED_FAILURES and failures & (failures - 1) == 0
 
-    def _conclude(self, verdict: Verdict, now_s: float, message: str | None = None) -> Verdict:
+    def _record_verdict(self, verdict: Verdict, now_s: float, message: str | None = None) -> Verdict:
         self.verdict = verdict
         self.history.appendleft(HealthRecord(now_s, verdict.health, verdict.message if message is None else message))
         return verdict
@@ -244,7 +248,7 @@ READY_WITHIN_S = 600.0
 Kubernetes gives new replicas the same time (`progressDeadlineSeconds`).
 """
 _EARLIER_LINES = re.compile(r"(exit code -?\d+: ).*[\r\n]\s*", re.DOTALL)
-_TOLD_FROM = 2
+_MIN_REPORTED_FAILURES = 2
 """The first failure count that is reported. Many servers refuse the first probe, because they are not listening yet."""
 
 
@@ -258,7 +262,7 @@ def await_first_pass(plan: ProbePlan) -> ProbePlan:
     return replace(plan, rules=replace(plan.rules, start_period_s=start_period_s, awaits_first_pass=True))
 
 
-def _patient(plan: ProbePlan | None, least_s: float) -> ProbePlan | None:
+def _with_min_start_period(plan: ProbePlan | None, least_s: float) -> ProbePlan | None:
     """Return the plan with a start period of at least `least_s`.
 
     During the start period, probes are more frequent and failures do not count.

@@ -42,7 +42,7 @@ async def watch_listeners(
             changed_at_s = now_s
         waiting = None
         if wait is not None and found is not None and now_s - started_at_s < wait.limit_s:
-            waiting = await _judge(wait, container, ports, now_s - changed_at_s)
+            waiting = await _evaluate_wait(wait, container, ports, now_s - changed_at_s)
         if waiting is None:
             wait = None
         result = Listening(None if found is None else bool(found), tuple(sorted(ports)[:_MAX_PORTS]), waiting)
@@ -55,7 +55,7 @@ async def watch_listeners(
         await trio.sleep(min(_MAX_PAUSE_S, max(shortest_s, share * (now_s - began_at_s))))
 
 
-async def _judge(
+async def _evaluate_wait(
     wait: PortWait, container: ContainerState, ports: frozenset[int], unchanged_s: float
 ) -> Verdict | None:
     """Return a verdict that explains what the container is still waiting for, or None if it is ready."""

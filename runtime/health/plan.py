@@ -11,7 +11,7 @@ from consensus.model.health_check import HealthCheck, HttpProbe, LifecycleAction
 from consensus.model.quantity import duration_s
 from consensus.model.secret_references import REFERENCE
 from consensus.model.service import ServiceCheck
-from runtime.engine.base import ContainerState, ImageCheck
+from runtime.engine.base import ContainerState, ImageHealthCheck
 from runtime.labels import SECRET_VARIABLES
 
 
@@ -95,7 +95,7 @@ class Checks(Struct, frozen=True, kw_only=True):
     readiness: ProbePlan | None = None
 
 
-def image_check_plan(check: ImageCheck, container: ContainerState) -> ProbePlan:
+def image_check_plan(check: ImageHealthCheck, container: ContainerState) -> ProbePlan:
     rules = Rules(
         interval_s=check.interval_s,
         timeout_s=check.timeout_s,

@@ -10,14 +10,14 @@ import trio
 from runtime.engine.base import ContainerState
 from runtime.health import sockets
 from runtime.health.checkup import Verdict
-from runtime.health.port_verdict import LISTENS, PortJudge, PortTarget, Sighting
+from runtime.health.port_verdict import LISTENS, PortEvaluator, PortTarget, SocketSnapshot
 
 _PORTS_AT_ONCE = 16
 _CONNECT_TIMEOUT_S = 1.0
-_SHORTEST_PAUSE_S, _LONGEST_PAUSE_S = 0.01, 2.0
+_MIN_PAUSE_S, _MAX_PAUSE_S = 0.01, 2.0
 _PAUSE_SHARE = 0.03
 """The delay between probes as a fraction of the elapsed time, so a replica gets traffic at most 3 % late."""
-_FIRST_SIGHTING_S, _SIGHTING_INTERVAL_S = 0.5, 1.0
+_FIRST_INSPECTION_S, _INSPECTION_INTERVAL_S = 0.5, 1.0
 _UNREACHABLE_FOR_S = 3.0
 
 
@@ -26,12 +26,12 @@ async def check_ports(
 ) -> None:
     """Probe the ports and call `changed` with each new verdict, ending with `LISTENS`.
 
-    `serves` and `age_s` are as in `PortJudge`.
+    `serves` and `age_s` are as in `PortEvaluator`.
     """
     began_at_s = refused_at_s = trio.current_time()
-    judge = PortJudge(target, serves=serves, age_s=age_s, now_s=began_at_s)
+    judge = PortEvaluator(target, serves=serves, age_s=age_s, now_s=began_at_s)
     turns = itertools.cycle(sorted(judge.closed))
-    sighting_at_s = began_at_s + _FIRST_SIGHTING_S
+    sighting_at_s = began_at_s + _FIRST_INSPECTION_S
     told: Verdict | None = None
     while True:
         ports = [port for port in itertools.islice(turns, _PORTS_AT_ONCE) if port in judge.closed]
@@ -40,9 +40,9 @@ async def check_ports(
         now_s = trio.current_time()
         refused_at_s = now_s if answers or not ports else refused_at_s
         if judge.closed and now_s >= sighting_at_s:
-            sighting_at_s = now_s + _SIGHTING_INTERVAL_S
-            if (sighting := await _sight(container)) is not None:
-                judge.record_sighting(sighting, now_s)
+            sighting_at_s = now_s + _INSPECTION_INTERVAL_S
+            if (sighting := await _inspect_sockets(container)) is not None:
+                judge.record_socket_snapshot(sighting, now_s)
             elif target.ports.udp or now_s - refused_at_s >= _UNREACHABLE_FOR_S:
                 # Neither a connection nor /proc can show that the replica is not ready, so it must not be held back.
                 break
@@ -51,11 +51,11 @@ async def check_ports(
                 changed(verdict)
         if not judge.closed:
             break
-        await trio.sleep(min(_LONGEST_PAUSE_S, max(_SHORTEST_PAUSE_S, _PAUSE_SHARE * (now_s - began_at_s))))
+        await trio.sleep(min(_MAX_PAUSE_S, max(_MIN_PAUSE_S, _PAUSE_SHARE * (now_s - began_at_s))))
     changed(LISTENS)
 
 
-async def _sight(container: ContainerState) -> Sighting | None:
+async def _inspect_sockets(container: ContainerState) -> SocketSnapshot | None:
     return await trio.to_thread.run_sync(sockets.inspect_sockets, container, abandon_on_cancel=True)
 
 

@@ -27,7 +27,7 @@ _SILENT_AFTER_S = 10.0
 """A container without any listening port is reported as slow after this long. Most programs listen sooner."""
 _IDLE_WINDOW_S = 5.0
 _IDLE_CORES = 0.05
-_MOST_NAMED = 8
+_MAX_LISTED = 8
 LISTENS = Verdict(Health.HEALTHY)
 
 
@@ -39,7 +39,7 @@ class Listener(Struct, frozen=True):
     port: int
 
 
-class Sighting(Struct, frozen=True):
+class SocketSnapshot(Struct, frozen=True):
     """A snapshot of a container's listening sockets and of the total CPU time of its processes."""
 
     listeners: frozenset[Listener]
@@ -70,11 +70,11 @@ def describe_closed(replica: str, ports: Iterable[int], *, is_late: bool) -> str
 
 
 def _join(words: Sequence[str]) -> str:
-    more = f" and {len(words) - _MOST_NAMED} more" if len(words) > _MOST_NAMED else ""
-    return ", ".join(words[:_MOST_NAMED]) + more
+    more = f" and {len(words) - _MAX_LISTED} more" if len(words) > _MAX_LISTED else ""
+    return ", ".join(words[:_MAX_LISTED]) + more
 
 
-class PortJudge:
+class PortEvaluator:
     """Evaluates probe results and socket snapshots until a container's expected ports are open.
 
     Args:
@@ -102,7 +102,7 @@ class PortJudge:
         if len(self.closed) < before and not self._target.ports.is_routed:
             self.closed.clear()
 
-    def record_sighting(self, sighting: Sighting, now_s: float) -> None:
+    def record_socket_snapshot(self, sighting: SocketSnapshot, now_s: float) -> None:
         reached = [each for each in sighting.listeners if self._is_reached(each)]
         self.record_open(port for each in reached if each.protocol == "tcp" for port in self._find_declared(each))
         if any(each.protocol == "udp" and self._target.ports.udp & self._find_declared(each) for each in reached):
@@ -114,7 +114,7 @@ class PortJudge:
         others = tuple(self._describe(each, is_reached=port in reached_ports) for port, each in by_port.items())
         if others != self._others:
             self._others, self._others_since_s = others, now_s
-            self._listening = tuple(self._container_ports.get(port, port) for port in by_port)[:_MOST_NAMED]
+            self._listening = tuple(self._container_ports.get(port, port) for port in by_port)[:_MAX_LISTED]
         self._cpu.append((now_s, sighting.cpu_s))
         while len(self._cpu) > 2 and self._cpu[1][0] <= now_s - _IDLE_WINDOW_S:
             self._cpu.popleft()

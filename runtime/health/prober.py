@@ -10,14 +10,14 @@ import trio
 from consensus.model.task import Health
 from runtime.container_access import HealthRecord, HealthReport
 from runtime.engine.base import ContainerState, Engine
-from runtime.health.checkup import HISTORY_LENGTH, CheckName, Checkup, Verdict
+from runtime.health.checkup import HISTORY_LENGTH, CheckName, HealthAggregator, Verdict
 from runtime.health.inferred_ports import Listening, PortWait
 from runtime.health.listener_check import watch_listeners
 from runtime.health.plan import Checks
 from runtime.health.port_check import check_ports
 from runtime.health.port_verdict import PortTarget
 from runtime.health.probes import ProbeResult, Probes
-from runtime.supervision.containment import contain, explain
+from runtime.supervision.containment import explain, report_error
 from runtime.supervision.restarts import keep_running
 
 NO_CHECK = "running; no health check is set"
@@ -34,16 +34,16 @@ _WORST_FIRST = (
     Health.UNKNOWN,
 )
 
-Changed = Callable[[Verdict], None]
+VerdictCallback = Callable[[Verdict], None]
 """A callback that receives each new health verdict for a container."""
 
 
-async def contain_probe(task_id: str, probe: Awaitable[ProbeResult | None]) -> ProbeResult | None:
+async def run_probe_safely(task_id: str, probe: Awaitable[ProbeResult | None]) -> ProbeResult | None:
     """Await a probe. An unexpected exception is reported and counts as a failed probe, since health was not shown."""
     try:
         return await probe
     except Exception as error:
-        contain(f"container {task_id}", error)
+        report_error(f"container {task_id}", error)
         return ProbeResult(explain(error))
 
 
@@ -68,7 +68,7 @@ class Prober:
         self.probes = Probes(engine)
         self._now_s = now_s
         self._scopes: dict[str, dict[str | None, trio.CancelScope]] = {}
-        self._checkups: dict[str, dict[str | None, Checkup]] = {}
+        self._checkups: dict[str, dict[str | None, HealthAggregator]] = {}
         self._port_scopes: dict[str, trio.CancelScope] = {}
         self._listener_scopes: dict[str, trio.CancelScope] = {}
         self._notes: dict[str, HealthRecord] = {}
@@ -80,7 +80,7 @@ class Prober:
         checks: Checks,
         *,
         since: Verdict,
-        changed: Changed,
+        changed: VerdictCallback,
         service: str | None = None,
     ) -> None:
         """Run a container's checks in `nursery` until `stop` is called. The history is kept across restarts.
@@ -92,7 +92,7 @@ class Prober:
         checkups = self._checkups.setdefault(task_id, {})
         before = checkups.get(service)
         history = () if before is None else before.history
-        checkup = checkups[service] = Checkup(checks, since=since, now_s=self._now_s(), history=history)
+        checkup = checkups[service] = HealthAggregator(checks, since=since, now_s=self._now_s(), history=history)
         scope = self._scopes.setdefault(task_id, {})[service] = trio.CancelScope()
         nursery.start_soon(self._follow, task_id, scope, checkup, checks, changed)
 
@@ -104,7 +104,7 @@ class Prober:
         container: ContainerState,
         *,
         serves: bool,
-        changed: Changed,
+        changed: VerdictCallback,
     ) -> None:
         """Probe the awaited ports of a container in `nursery` until they listen, or until `stop`."""
         self.stop_port_check(task_id)
@@ -214,12 +214,12 @@ class Prober:
         )
 
     async def _follow(
-        self, task_id: str, scope: trio.CancelScope, checkup: Checkup, checks: Checks, changed: Changed
+        self, task_id: str, scope: trio.CancelScope, checkup: HealthAggregator, checks: Checks, changed: VerdictCallback
     ) -> None:
         with scope:
             await keep_running(f"container {task_id}", partial(self._check, task_id, checkup, checks, changed))
 
-    async def _check(self, task_id: str, checkup: Checkup, checks: Checks, changed: Changed) -> None:
+    async def _check(self, task_id: str, checkup: HealthAggregator, checks: Checks, changed: VerdictCallback) -> None:
         if checkup.awaits_post_start and not await self._post_start(task_id, checkup, checks, changed):
             return
         while due := checkup.due:
@@ -230,23 +230,25 @@ class Prober:
                 for name in due:
                     nursery.start_soon(partial(self._probe, task_id, checkup, name, changed))
 
-    async def _post_start(self, task_id: str, checkup: Checkup, checks: Checks, changed: Changed) -> bool:
+    async def _post_start(
+        self, task_id: str, checkup: HealthAggregator, checks: Checks, changed: VerdictCallback
+    ) -> bool:
         """Run the `post_start` action and return whether it succeeded. It is retried if the engine does not respond."""
         assert checks.post_start is not None
         while True:
-            result = await contain_probe(task_id, self.probes.run(checks.post_start, awaits_server=True))
+            result = await run_probe_safely(task_id, self.probes.run(checks.post_start, awaits_server=True))
             if result is not None:
                 changed(checkup.record_post_start(result.message, self._now_s()))
                 return result.passed
             await trio.sleep(_RETRY_S)
 
-    async def _probe(self, task_id: str, checkup: Checkup, name: CheckName, changed: Changed) -> None:
+    async def _probe(self, task_id: str, checkup: HealthAggregator, name: CheckName, changed: VerdictCallback) -> None:
         """Run one check as long as it is due."""
         plan = checkup.plan(name)
         while name in checkup.due:
             await trio.sleep(max(_MIN_PAUSE_S, checkup.pause_s(name, self._now_s())))
             began_at_s = trio.current_time()
-            result = await contain_probe(task_id, self.probes.probe(plan.target, timeout_s=plan.rules.timeout_s))
+            result = await run_probe_safely(task_id, self.probes.probe(plan.target, timeout_s=plan.rules.timeout_s))
             if result is None or (not result.passed and self._was_fenced(task_id, began_at_s)):
                 continue
             before = checkup.verdict

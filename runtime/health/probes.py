@@ -11,7 +11,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.expansion import TooLarge, limit_document
-from consensus.model.secret_references import GROWTH, expand
+from consensus.model.secret_references import EXPANSION_LIMIT_NAME, expand
 from runtime.engine.base import Engine
 from runtime.engine.env_file import read_env_file
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, EngineUnavailable
@@ -92,7 +92,7 @@ class Probes:
         if isinstance(secrets := await _read_secrets(target.secrets_file), ProbeResult):
             return secrets
         try:
-            with limit_document(GROWTH):
+            with limit_document(EXPANSION_LIMIT_NAME):
                 command = tuple(expand(word, secrets) for word in target.command)
         except TooLarge as error:
             return ProbeResult(f"the check has {error}")
@@ -103,17 +103,17 @@ class Probes:
         except (ContainerNotRunning, ContainerNotFound, EngineUnavailable):
             return None
         except EngineError as error:
-            return ProbeResult(_hide(str(error).encode(), secrets).decode())
+            return ProbeResult(_mask_secrets(str(error).encode(), secrets).decode())
         if result.exit_code == 0:
             return ProbeResult()
-        output = shown(_hide(result.output, secrets)).decode(errors="replace").strip()
+        output = shown(_mask_secrets(result.output, secrets)).decode(errors="replace").strip()
         return ProbeResult(f"exit code {result.exit_code}: {output}" if output else f"exit code {result.exit_code}")
 
     async def _http(self, target: HttpTarget) -> ProbeResult:
         if isinstance(secrets := await _read_secrets(target.secrets_file), ProbeResult):
             return secrets
         try:
-            with limit_document(GROWTH):
+            with limit_document(EXPANSION_LIMIT_NAME):
                 url = f"{target.scheme}://{_host(target.address)}:{target.port}{expand(target.path, secrets)}"
                 headers = {name: expand(value, secrets) for name, value in target.headers.items()}
         except TooLarge as error:
@@ -127,7 +127,7 @@ class Probes:
                 status = answer.status_code
         except REQUEST_ERRORS as error:
             unsent = isinstance(error, httpx2.ConnectError)
-            reason = _hide(str(error).encode(), secrets).decode() or type(error).__name__
+            reason = _mask_secrets(str(error).encode(), secrets).decode() or type(error).__name__
             return ProbeResult(f"GET {target.path}: {reason}", unsent)
         if any(low <= status <= high for low, high in target.statuses):
             return ProbeResult()
@@ -196,7 +196,7 @@ async def _read_secrets(file: str) -> dict[str, str] | ProbeResult:
         return ProbeResult(f"its secret variables cannot be read: {error}")
 
 
-def _hide(output: bytes, secrets: Mapping[str, str]) -> bytes:
+def _mask_secrets(output: bytes, secrets: Mapping[str, str]) -> bytes:
     """Mask the secret values in `output`, because a probe's result is stored in the cluster state."""
     for value in sorted(filter(None, secrets.values()), key=len, reverse=True):
         output = output.replace(value.encode(), b"***")

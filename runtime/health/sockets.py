@@ -13,7 +13,7 @@ import psutil
 
 from runtime.engine.base import ContainerState
 from runtime.health.inferred_ports import FIRST_EPHEMERAL_PORT
-from runtime.health.port_verdict import Listener, Sighting
+from runtime.health.port_verdict import Listener, SocketSnapshot
 from runtime.network.proc_net import list_listeners
 
 _DOCKER_DNS = IPv4Address("127.0.0.11")
@@ -21,7 +21,7 @@ _DOCKER_DNS = IPv4Address("127.0.0.11")
 _SAME_START_S = 60.0
 
 
-def inspect_sockets(container: ContainerState) -> Sighting | None:
+def inspect_sockets(container: ContainerState) -> SocketSnapshot | None:
     """Return the container's listening sockets and CPU time, or None if its processes are not visible. Blocks."""
     if container.pid is None or container.address is None:
         return None
@@ -38,7 +38,7 @@ def inspect_sockets(container: ContainerState) -> Sighting | None:
             for address, port, inode in list_listeners(_read_tables(container.pid, protocol), protocol)
             if address != _DOCKER_DNS and (inodes is None or inode in inodes)
         )
-        return Sighting(listeners, _sum_cpu_s(processes))
+        return SocketSnapshot(listeners, _sum_cpu_s(processes))
     except (psutil.Error, OSError):
         # The container has just ended, or its processes are another user's.
         return None

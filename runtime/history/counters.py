@@ -19,7 +19,7 @@ _FILE_BYTES = 64 * 1024
 """A read size that is larger than any of these files."""
 
 
-class _Group(Struct, frozen=True):
+class _CgroupFiles(Struct, frozen=True):
     """The paths and formats of a cgroup's usage files. `cpu_unit` is the number of `cpu_field` units per second.
 
     `memory` is "" without the kernel's memory controller, as on Raspberry Pi OS.
@@ -40,14 +40,14 @@ class _Group(Struct, frozen=True):
         return cpu_s, max(0, int(_read(self.memory)) - _number(_read(self.detail), self.cache_field))
 
 
-class _Known(Struct, frozen=True):
+class _UsageFiles(Struct, frozen=True):
     """The cached locations of a container's usage files.
 
     `network` is its network directory in /proc, or "" if it uses the host's network.
     """
 
     pid: int
-    group: _Group | None
+    group: _CgroupFiles | None
     network: str
 
 
@@ -57,12 +57,12 @@ class UsageReader:
     def __init__(self, *, proc: Path = Path("/proc"), groups: Path = Path("/sys/fs/cgroup")) -> None:
         self._proc = proc
         self._groups = groups
-        self._known: dict[str, _Known] = {}
+        self._known: dict[str, _UsageFiles] = {}
 
     def read(self, containers: Iterable[ContainerState]) -> dict[str, ContainerUsage]:
         """Return the usage of running containers by engine id, omitting any that have exited. Call it in a thread."""
         found: dict[str, ContainerUsage] = {}
-        known: dict[str, _Known] = {}
+        known: dict[str, _UsageFiles] = {}
         by_processes: dict[str, int] = {}
         own_network = _network_of(self._proc / "self")
         for container in containers:
@@ -88,28 +88,28 @@ class UsageReader:
                 found[engine_id] = replace(used, memory_bytes=memory_bytes)
         return {engine_id: _with_network(used, known[engine_id].network) for engine_id, used in found.items()}
 
-    def _find(self, engine_id: str, pid: int, own_network: str) -> _Known:
+    def _find(self, engine_id: str, pid: int, own_network: str) -> _UsageFiles:
         process = self._proc / str(pid)
         network = _network_of(process)
         try:
             group = _group(process, engine_id, self._groups)
         except (OSError, ValueError):
             group = None
-        return _Known(pid, group, "" if network in ("", own_network) else str(process / "net"))
+        return _UsageFiles(pid, group, "" if network in ("", own_network) else str(process / "net"))
 
 
-def _group(process: Path, engine_id: str, groups: Path) -> _Group | None:
+def _group(process: Path, engine_id: str, groups: Path) -> _CgroupFiles | None:
     """Locate the container's cgroup, or return None if it has none of its own. Raises OSError or ValueError."""
     paths = {name: path for name, path in _memberships(process) if engine_id in path}
     if "" in paths and (folder := _folder(groups, paths[""], engine_id)).exists():
         memory, detail = str(folder / "memory.current"), str(folder / "memory.stat")
         memory = memory if os.path.exists(memory) else ""
-        return _Group(str(folder / "cpu.stat"), b"usage_usec ", 1e6, memory, detail, b"\ninactive_file ")
+        return _CgroupFiles(str(folder / "cpu.stat"), b"usage_usec ", 1e6, memory, detail, b"\ninactive_file ")
     if "cpuacct" in paths and "memory" in paths:
         cpu = str(_folder(groups / "cpuacct", paths["cpuacct"], engine_id) / "cpuacct.usage")
         folder = _folder(groups / "memory", paths["memory"], engine_id)
         memory, detail = str(folder / "memory.usage_in_bytes"), str(folder / "memory.stat")
-        return _Group(cpu, b"", 1e9, memory, detail, b"\ntotal_inactive_file ")
+        return _CgroupFiles(cpu, b"", 1e9, memory, detail, b"\ntotal_inactive_file ")
     return None
 
 

@@ -19,14 +19,14 @@ def read_host(proc: Path = Path("/proc")) -> ContainerUsage:
     busy_s = sum(times[:8]) - times.idle - times.iowait - times.steal
     memory = psutil.virtual_memory()
     received, sent = None, None
-    if interfaces := _outward(proc):
+    if interfaces := _list_default_route_interfaces(proc):
         received, sent = traffic(str(proc / "self/net"), interfaces)
     return ContainerUsage(
         cpu_s=busy_s, memory_bytes=memory.total - memory.available, received_bytes=received, sent_bytes=sent
     )
 
 
-def _outward(proc: Path) -> set[bytes]:
+def _list_default_route_interfaces(proc: Path) -> set[bytes]:
     """Return the names of the interfaces that have a default route."""
     try:
         rows = [line.split() for line in (proc / "net/route").read_bytes().splitlines()[1:]]

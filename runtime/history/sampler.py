@@ -28,7 +28,7 @@ from runtime.history.series import NONE, Sample
 from runtime.history.store import SLOT_S, Owner, RequestSamples, UsageStore
 from runtime.history.usage import UsageQuery, UsageSeries
 from runtime.peers.nodes import Service
-from runtime.proxy.figures import Requests, Totals
+from runtime.proxy.figures import RequestCounts, Totals
 
 log = structlog.get_logger()
 
@@ -36,7 +36,7 @@ _Key = TypeVar("_Key", str, tuple[str, str])
 
 SAVE_SLOTS = 20
 """The file is saved every 5 minutes, and when the daemon stops."""
-ASKED_AT_ONCE = 30
+MAX_REMOTE_QUERIES = 30
 """How many containers a remote engine is queried for in each sampling interval. The rest keep their previous values."""
 ASK_TIMEOUT_S = 10.0
 
@@ -144,7 +144,7 @@ class UsageSampler:
                 continue
             owner = _owner(state, task)
             if task.id in replicas:
-                sample = _together(replicas[task.id][1], sample)
+                sample = _combine_samples(replicas[task.id][1], sample)
                 reading = _Reading(now_s, _sum(newest[task.id].used, reading.used))
             replicas[task.id] = owner, sample
             newest[task.id] = ReplicaUsage(owner=owner, used=reading.used)
@@ -163,7 +163,7 @@ class UsageSampler:
         """Return the containers' cumulative usage, by engine id. Raises OSError."""
         if self._local:
             return await trio.to_thread.run_sync(self._reader.read, list(containers))
-        oldest = sorted(containers, key=lambda each: self._read_at_s(each.engine_id))[:ASKED_AT_ONCE]
+        oldest = sorted(containers, key=lambda each: self._read_at_s(each.engine_id))[:MAX_REMOTE_QUERIES]
         used: dict[str, ContainerUsage] = {}
         with trio.move_on_after(ASK_TIMEOUT_S):
             for container in oldest:
@@ -227,9 +227,9 @@ def _rates(state: State, before: Totals, now: Totals, passed_s: float) -> Reques
     if passed_s <= 0:
         return RequestSamples()
 
-    def samples(old: Mapping[_Key, Requests], new: Mapping[_Key, Requests]) -> Iterator[tuple[_Key, Sample]]:
+    def samples(old: Mapping[_Key, RequestCounts], new: Mapping[_Key, RequestCounts]) -> Iterator[tuple[_Key, Sample]]:
         for key, total in new.items():
-            known = old.get(key, Requests())
+            known = old.get(key, RequestCounts())
             if total != known:
                 answers, errors = total.count - known.count, total.answers[-1] - known.answers[-1]
                 yield key, [each / passed_s for each in (answers, errors, total.response_s - known.response_s)]
@@ -251,7 +251,7 @@ def _rates(state: State, before: Totals, now: Totals, passed_s: float) -> Reques
 _ZERO = ContainerUsage(cpu_s=0.0, memory_bytes=0)
 
 
-def _together(first: Sample, second: Sample) -> Sample:
+def _combine_samples(first: Sample, second: Sample) -> Sample:
     """Combine the samples of two containers of one replica. They share a network, so traffic is counted once."""
     return (first[0] + second[0], first[1] + second[1], *first[2:])
 

@@ -6,12 +6,12 @@ import math
 from array import array
 from collections.abc import Sequence
 
-FIGURES = 5
+METRIC_COUNT = 5
 """The number of metrics per container: CPU, memory, bytes received and sent, and connections. See
 `runtime.history.usage.Usage`.
 """
 CPU, MEMORY = 0, 1
-REQUEST_FIGURES = 3
+REQUEST_METRIC_COUNT = 3
 """The number of request metrics: requests, errors and response time. See `runtime.history.usage.Usage`."""
 NONE = math.nan
 Sample = Sequence[float]
@@ -23,7 +23,7 @@ class Series:
 
     __slots__ = ("figures", "start")
 
-    def __init__(self, start: int, figures: Sequence[array[float]] | None = None, *, count: int = FIGURES) -> None:
+    def __init__(self, start: int, figures: Sequence[array[float]] | None = None, *, count: int = METRIC_COUNT) -> None:
         """Create a series from the arrays in `figures`, or an empty series with `count` metrics."""
         self.start = start
         self.figures = figures or tuple(array("f") for _ in range(count))

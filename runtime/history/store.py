@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from consensus.model.namespace import short
-from runtime.history.series import CPU, FIGURES, MEMORY, REQUEST_FIGURES, Sample, Series
+from runtime.history.series import CPU, MEMORY, METRIC_COUNT, REQUEST_METRIC_COUNT, Sample, Series
 from runtime.history.usage import Usage, UsageQuery, UsageSeries
 
 SLOT_S = 15
@@ -24,7 +24,7 @@ MAX_REQUEST_SAMPLES = 300_000
 
 Exceeding it shortens only their history.
 """
-MAX_OF_DELETED = 200
+MAX_DELETED_CONTAINERS = 200
 """The number of containers of deleted apps and jobs whose samples are kept."""
 _SERIES_COST = 20
 """The memory overhead of a series, expressed as a number of samples."""
@@ -108,7 +108,8 @@ class UsageStore:
         self._drop_old(slot)
 
     def forget_deleted(self, exists: Callable[[Owner], bool]) -> None:
-        """Drop the history of deleted apps and jobs, except for the `MAX_OF_DELETED` most recently sampled containers.
+        """Drop the history of deleted apps and jobs, except for the `MAX_DELETED_CONTAINERS` most recently sampled
+        containers.
 
         Otherwise, where each deploy or job has a new name, they would displace the history of running containers.
         """
@@ -130,10 +131,10 @@ class UsageStore:
 
     def read(self, query: UsageQuery) -> list[UsageSeries]:
         """Return the mean usage per interval for a query. An app's sum includes each container only while it ran."""
-        steps = Steps(query, self.node)
+        steps = QueryIntervals(query, self.node)
         if query.by == "node":
             return [UsageSeries(name=self._node_id, usage=steps.means([self.node], self._requests.values()))]
-        chosen = {container_id: owner for container_id, owner in self._owners.items() if _is_asked(query, owner)}
+        chosen = {container_id: owner for container_id, owner in self._owners.items() if _matches_query(query, owner)}
         groups: dict[tuple[str, Owner], list[Series]] = {}
         for container_id, owner in chosen.items():
             series = self._containers[container_id]
@@ -147,7 +148,7 @@ class UsageStore:
         requests = {
             (name, owner): [series]
             for (name, owner), series in all_requests.items()
-            if steps.has(series) and _is_asked(query, owner)
+            if steps.has(series) and _matches_query(query, owner)
         }
         return [
             UsageSeries(
@@ -179,9 +180,11 @@ class UsageStore:
         rows = {name: row for name, row in file.containers.items() if row.owner is not None}
         self._containers = {name: _restored(row) for name, row in rows.items()}
         self._owners = {name: row.owner for name, row in rows.items() if row.owner is not None}
-        self._requests = {row.owner: _restored(row, REQUEST_FIGURES) for row in file.requests if row.owner is not None}
+        self._requests = {
+            row.owner: _restored(row, REQUEST_METRIC_COUNT) for row in file.requests if row.owner is not None
+        }
         self._replica_requests = {
-            (name, row.owner): _restored(row, REQUEST_FIGURES)
+            (name, row.owner): _restored(row, REQUEST_METRIC_COUNT)
             for name, row in file.replica_requests.items()
             if row.owner is not None
         }
@@ -198,8 +201,8 @@ def _put(all_series: dict[_Key, Series], key: _Key, slot: int, sample: Sample) -
 
 
 def _oldest(all_series: dict[_Key, Series], keys: list[_Key]) -> list[_Key]:
-    """Return the keys to evict: all but the `MAX_OF_DELETED` whose series end latest."""
-    return sorted(keys, key=lambda key: all_series[key].end)[:-MAX_OF_DELETED]
+    """Return the keys to evict: all but the `MAX_DELETED_CONTAINERS` whose series end latest."""
+    return sorted(keys, key=lambda key: all_series[key].end)[:-MAX_DELETED_CONTAINERS]
 
 
 def _first_kept(slot: int, known: Collection[Series], most_samples: int) -> int:
@@ -222,11 +225,11 @@ def _stored(series: Series, owner: Owner | None = None) -> _Stored:
     return _Stored(series.start, [figure.tobytes() for figure in series.figures], owner)
 
 
-def _is_asked(query: UsageQuery, owner: Owner) -> bool:
+def _matches_query(query: UsageQuery, owner: Owner) -> bool:
     return not query.app or (owner.namespace, short(owner.app)) == (query.namespace, query.app)
 
 
-def _restored(row: _Stored, count: int = FIGURES) -> Series:
+def _restored(row: _Stored, count: int = METRIC_COUNT) -> Series:
     figures = tuple(array("f") for _ in range(count))
     for figure, data in zip(figures, row.figures, strict=False):
         figure.frombytes(data[: len(data) // 4 * 4])
@@ -236,7 +239,7 @@ def _restored(row: _Stored, count: int = FIGURES) -> Series:
     return Series(row.start, figures)
 
 
-class Steps:
+class QueryIntervals:
     """Splits a query's time range into intervals, and averages series over each interval.
 
     A mean covers only the slots in which the node was sampled.
@@ -245,7 +248,7 @@ class Steps:
     def __init__(self, query: UsageQuery, node: Series) -> None:
         self._slots = max(1, query.step_s // SLOT_S)
         self._first = int(query.since_s // SLOT_S) // self._slots * self._slots
-        self._count = steps_in(query)
+        self._count = count_intervals(query)
         # The first sample after a start has no rates.
         self._with_rates = self._sampled(node, CPU)
         self._with_memory = self._sampled(node, MEMORY)
@@ -256,8 +259,8 @@ class Steps:
 
     def means(self, group: Iterable[Series], requests: Iterable[Series] = ()) -> Usage:
         """Sum the container series in `group` and the series in `requests`, and return the means per interval."""
-        usage = self._lists(list(group), FIGURES)
-        led = self._lists(list(requests), REQUEST_FIGURES)
+        usage = self._lists(list(group), METRIC_COUNT)
+        led = self._lists(list(requests), REQUEST_METRIC_COUNT)
         return Usage(
             cpu=usage[0],
             memory=usage[1],
@@ -272,7 +275,7 @@ class Steps:
     def _lists(self, group: list[Series], count: int) -> list[list[float | None]]:
         lists: list[list[float | None]] = []
         for number in range(count):
-            sampled = self._with_memory if count == FIGURES and number == MEMORY else self._with_rates
+            sampled = self._with_memory if count == METRIC_COUNT and number == MEMORY else self._with_rates
             sums = [0.0] * self._count
             known = [False] * self._count
             for series in group:
@@ -310,7 +313,7 @@ class Steps:
             known[step] = True
 
 
-def steps_in(query: UsageQuery) -> int:
+def count_intervals(query: UsageQuery) -> int:
     """Return the number of intervals that the query covers, including those of `since_s` and `until_s`."""
     step_s = max(SLOT_S, query.step_s // SLOT_S * SLOT_S)
     return int(query.until_s // step_s) - int(query.since_s // step_s) + 1

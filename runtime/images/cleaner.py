@@ -19,7 +19,7 @@ from runtime.engine.errors import EngineError, ImageInUse, ImageNotFound
 from runtime.engine.image_store import find_image_root
 from runtime.engine.registry_login import RegistryLogins
 from runtime.images.layers import SharedLayers
-from runtime.images.needs import Needs, needs_of, references
+from runtime.images.needs import NeededImages, find_needed_images, references
 from runtime.images.records import ImageRecords
 from runtime.images.results import RemovedImage
 from runtime.node.disks import Disk, measure
@@ -27,7 +27,7 @@ from runtime.node.disks import Disk, measure
 log = structlog.get_logger()
 
 INTERVAL_S = 60.0
-SPARED_S = 300.0
+MIN_AGE_S = 300.0
 """Images pulled or used this recently are kept even on a full disk, because a container may be about to start."""
 HYSTERESIS = 0.05
 """The fraction of the disk that is freed beyond `images.min_free`, so that the next pull does not fill it again."""
@@ -91,12 +91,12 @@ class ImageCleaner:
         await self._caught_up()
         while True:
             try:
-                await self.look()
+                await self.check_once()
             except EngineError as error:
                 log.info("images_not_cleaned", reason=str(error))
             await trio.sleep(INTERVAL_S)
 
-    async def look(self) -> None:
+    async def check_once(self) -> None:
         """Run one garbage collection pass. Raises EngineError."""
         settings = self.settings
         if not settings.prune:
@@ -127,7 +127,7 @@ class ImageCleaner:
                 self._has_built = True
                 raise
 
-    async def make_room(self) -> bool:
+    async def ensure_free_space(self) -> bool:
         """Remove unused images after a pull has failed on a full disk. Returns whether there is more space now."""
         settings = self.settings
         if not settings.prune:
@@ -145,7 +145,7 @@ class ImageCleaner:
         """Return all images on the engine, and update their records. Raises EngineError."""
         asked_at_s = self._now_s()
         images = await self._engine.list_images()
-        await self.records.note_images(images, asked_at_s)
+        await self.records.record_images(images, asked_at_s)
         return images
 
     async def remove(
@@ -165,7 +165,7 @@ class ImageCleaner:
         """
         async with self._one_at_a_time:
             images, now_s = await self.all(), clock.expiry_s(self._now_s())
-            least_s = min(unused_s, SPARED_S) if want_bytes else unused_s
+            least_s = min(unused_s, MIN_AGE_S) if want_bytes else unused_s
             due = [
                 image
                 for image in self._unused(images, foreign=foreign)
@@ -174,7 +174,7 @@ class ImageCleaner:
             ]
             if not due:
                 return []
-            needs = await trio.to_thread.run_sync(needs_of, self._fsm.state, self._node_id)
+            needs = await trio.to_thread.run_sync(find_needed_images, self._fsm.state, self._node_id)
             layers: SharedLayers | None = None
             removed: list[RemovedImage] = []
             freed = 0
@@ -222,7 +222,7 @@ class ImageCleaner:
         except ImageNotFound:
             return ()
 
-    async def _must_stay(self, image: StoredImage, needs: Needs) -> bool:
+    async def _must_stay(self, image: StoredImage, needs: NeededImages) -> bool:
         """Return whether the image is needed now, or may be needed later and could not be pulled again."""
         known = references(image)
         if not known.isdisjoint(needs.now):
@@ -265,9 +265,9 @@ class ImageCleaner:
 
     # -- for pulls
 
-    async def note_pull(self, image: ImageRef, namespace: str, name: str, *, login: bool) -> None:
+    async def record_pull(self, image: ImageRef, namespace: str, name: str, *, login: bool) -> None:
         """Record that `namespace` pulled `image` from its registry under `name`."""
-        await self.records.note_pull(image.image_id, namespace, name, self._now_s(), new=image.pulled, login=login)
+        await self.records.record_pull(image.image_id, namespace, name, self._now_s(), new=image.pulled, login=login)
 
     def must_ask(self, image: ImageRef, namespace: str, name: str) -> bool:
         """Return whether the registry must authorize `namespace` before its containers may use this cached image."""

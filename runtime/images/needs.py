@@ -20,7 +20,7 @@ from consensus.store.state import State
 from runtime.engine.base import StoredImage
 
 
-class Needs(Struct, frozen=True):
+class NeededImages(Struct, frozen=True):
     """The images that must stay on a node, identified by their normalized names (see `reference`).
 
     Attributes:
@@ -38,7 +38,7 @@ class Needs(Struct, frozen=True):
     retained: frozenset[str] = frozenset()
 
 
-def needs_of(state: State, node_id: str) -> Needs:
+def find_needed_images(state: State, node_id: str) -> NeededImages:
     """Compute the images that a node needs. This is slow with thousands of apps, so run it in a thread."""
     specs: list[AppSpec | JobSpec] = [state.resolve_spec(task) for task in state.list_node_tasks(node_id)]
     for group in state.volume_groups.values():
@@ -60,7 +60,7 @@ def needs_of(state: State, node_id: str) -> Needs:
     # An image from another node or from a backup has only this name.
     for kept in (again, retained):
         kept |= {tag_for_digest(each[0]): each for each in kept.values() if digest_in(each[0])}
-    return Needs(frozenset(names), again | retained, frozenset(retained))
+    return NeededImages(frozenset(names), again | retained, frozenset(retained))
 
 
 def reference(image: str) -> str:

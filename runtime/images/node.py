@@ -10,7 +10,7 @@ from msgspec import Struct
 from runtime.container_access import EngineTrouble
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, RegistryRefused
-from runtime.engine.registry_login import RegistryLogin, place_of
+from runtime.engine.registry_login import RegistryLogin, normalize_registry_prefix
 from runtime.images.cleaner import ImageCleaner
 from runtime.images.results import LoginRefused, NodeImage, PulledImage, PullUnderWay, RemovedImage
 from runtime.peers.nodes import NOTHING, Nodes, Service
@@ -127,7 +127,7 @@ class NodeImages:
 
     async def check_login(self, host: str, username: str, password: str) -> None:
         """Test registry credentials by logging in once. Raises LoginRefused."""
-        place = place_of(host)
+        place = normalize_registry_prefix(host)
         login = RegistryLogin(place=place, username=username, password=password, source="this request")
         with _translated():
             try:

@@ -87,7 +87,7 @@ class ImageRecords:
     def get(self, image_id: str) -> ImageRecord | None:
         return self._records.get(image_id)
 
-    async def note_pull(
+    async def record_pull(
         self, image_id: str, namespace: str, image: str, now_s: float, *, new: bool, login: bool
     ) -> None:
         """Record that `namespace` pulled `image`. `new` means that the image was not on the engine before."""
@@ -109,7 +109,7 @@ class ImageRecords:
         )
         await self._save(now_s)
 
-    async def note_images(self, images: Iterable[StoredImage], now_s: float) -> None:
+    async def record_images(self, images: Iterable[StoredImage], now_s: float) -> None:
         """Update the records from the engine's complete image list, which was requested at `now_s`."""
         before = self._records
         # Images that were pulled since then are not in the list.

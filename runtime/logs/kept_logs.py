@@ -29,7 +29,7 @@ from runtime.container_access import LogLine, LogLines
 from runtime.engine.base import Engine, LogFiles
 from runtime.engine.docker.json_file import read_json_files
 from runtime.engine.errors import EngineError
-from runtime.engine.process.logs import LogIterator, record_of
+from runtime.engine.process.logs import LogIterator, encode_record
 from runtime.folders import read_entries
 from runtime.logs.former_container import FormerContainer
 
@@ -46,12 +46,12 @@ MAX_BYTES = 1024 * 1024
 MAX_LINES = 10_000
 READ_TIMEOUT_S = 10.0
 """The timeout for reading a log from the engine. After it, the container is removed without retaining its log."""
-_ABOUT = "about.json"
+_METADATA_FILE = "about.json"
 _RECORDS = "00000001.log"
 
 
-class _Kept(Struct, frozen=True, kw_only=True):
-    """The metadata stored with a retained log, in the file `_ABOUT`."""
+class _LogMetadata(Struct, frozen=True, kw_only=True):
+    """The metadata stored with a retained log, in the file `_METADATA_FILE`."""
 
     former: FormerContainer | None
     failed: bool = False
@@ -66,7 +66,7 @@ class _Entry(Struct, frozen=True, kw_only=True):
     size_bytes: int
 
 
-class KeptLogs:
+class RetainedLogs:
     """The store of retained logs, with one directory for each container id.
 
     `namespace_of` returns the namespace of a container whose task is unknown, or None if nobody may read its log.
@@ -98,7 +98,7 @@ class KeptLogs:
             former = None if namespace is None else replace(former, namespace=namespace, removed_at_s=self._now_s())
         if former is None and not failed:
             return  # nobody may read it
-        kept = _Kept(former=former, failed=bool(failed))
+        kept = _LogMetadata(former=former, failed=bool(failed))
         try:
             async with self._lock:
                 if await trio.to_thread.run_sync(self._link, container_id, engine, engine_id, kept):
@@ -133,7 +133,8 @@ class KeptLogs:
         return [
             former
             for former in formers
-            if (former.namespace, short(former.task.app)) == (namespace, app) and not labels.is_beside(former.task.id)
+            if (former.namespace, short(former.task.app)) == (namespace, app)
+            and not labels.is_side_container(former.task.id)
         ]
 
     def lines(
@@ -142,7 +143,7 @@ class KeptLogs:
         """Iterate over a retained log, which must exist (see `has`). The arguments are as for `Engine.logs`."""
         folder = self._folder / container_id
         found = LogIterator(folder, lambda: False, tail=tail, since_s=since_s, until_s=until_s, follow=False)
-        return _KeptLines(folder, found)
+        return _RetainedLines(folder, found)
 
     # The methods below run in a worker thread, one at a time.
 
@@ -159,7 +160,7 @@ class KeptLogs:
             self._entries = dict(sorted(found.items(), key=lambda item: item[1].written_s))
         return self._entries
 
-    def _link(self, container_id: str, engine: Engine, engine_id: str, kept: _Kept) -> bool:
+    def _link(self, container_id: str, engine: Engine, engine_id: str, kept: _LogMetadata) -> bool:
         """Retain a log by linking its files. Returns False if the files are not accessible on this machine."""
         files = engine.log_files(engine_id)
         if not files.paths:
@@ -170,7 +171,7 @@ class KeptLogs:
             return False
         return True
 
-    def _store(self, container_id: str, kept: _Kept, write: Callable[[Path], None]) -> None:
+    def _store(self, container_id: str, kept: _LogMetadata, write: Callable[[Path], None]) -> None:
         """Store a log and its metadata. `write` is called with the directory in which to put the log's files."""
         entries = self._known()
         new, target = self._folder / f".{container_id}", self._folder / container_id
@@ -178,7 +179,7 @@ class KeptLogs:
         new.mkdir(mode=0o700)
         try:
             write(new)
-            (new / _ABOUT).write_bytes(msgspec.json.encode(kept))
+            (new / _METADATA_FILE).write_bytes(msgspec.json.encode(kept))
             clock.touch(new)
         except OSError:
             shutil.rmtree(new, ignore_errors=True)
@@ -191,12 +192,12 @@ class KeptLogs:
 
     def _delete_old(self) -> None:
         entries = self._known()
-        for old in _too_many(entries, clock.expiry_s(self._now_s())):
+        for old in _select_for_deletion(entries, clock.expiry_s(self._now_s())):
             del entries[old]
             shutil.rmtree(self._folder / old, ignore_errors=True)
 
 
-class _KeptLines(AsyncIterator[LogLines]):
+class _RetainedLines(AsyncIterator[LogLines]):
     """An iterator over a retained log, which converts Docker's file format on the first read."""
 
     def __init__(self, folder: Path, lines: LogIterator) -> None:
@@ -211,7 +212,7 @@ class _KeptLines(AsyncIterator[LogLines]):
         return await anext(self._lines)
 
 
-def _too_many(entries: dict[str, _Entry], now_s: float) -> list[str]:
+def _select_for_deletion(entries: dict[str, _Entry], now_s: float) -> list[str]:
     """Return the logs to delete because of the count, size or age limits. `entries` must be oldest first."""
     failed = dict.fromkeys([name for name, entry in entries.items() if entry.failed][-MAX_FAILED:])
     others = [name for name in entries if name not in failed]
@@ -226,13 +227,13 @@ def _too_many(entries: dict[str, _Entry], now_s: float) -> list[str]:
     return gone
 
 
-def _entry(folder: Path, kept: _Kept | None = None) -> _Entry:
+def _entry(folder: Path, kept: _LogMetadata | None = None) -> _Entry:
     """Build the index entry for a log directory. Its metadata is read from disk unless given as `kept`."""
     if kept is None:
         try:
-            kept = msgspec.json.decode((folder / _ABOUT).read_bytes(), type=_Kept)
+            kept = msgspec.json.decode((folder / _METADATA_FILE).read_bytes(), type=_LogMetadata)
         except (OSError, msgspec.DecodeError):
-            kept = _Kept(former=None, failed=True)
+            kept = _LogMetadata(former=None, failed=True)
     size = sum(status.st_size for _, status in read_entries(folder.iterdir(), Path.stat))
     return _Entry(former=kept.former, failed=kept.failed, written_s=folder.stat().st_mtime, size_bytes=size)
 
@@ -264,7 +265,7 @@ def _copy_end(path: Path, new: Path) -> None:
 def _write_records(folder: Path, lines: Iterable[LogLines]) -> None:
     with (folder / _RECORDS).open("wb") as file:
         for batch in lines:
-            file.write(b"".join(map(record_of, batch)))
+            file.write(b"".join(map(encode_record, batch)))
 
 
 def _convert(folder: Path) -> None:

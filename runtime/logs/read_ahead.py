@@ -15,7 +15,7 @@ from runtime.container_access import LogLines
 from runtime.engine.log_notices import missing_lines
 
 BUFFER_BYTES = 16 * 1024 * 1024
-TAKEN_BYTES = 256 * 1024
+BATCH_BYTES = 256 * 1024
 """The approximate size of the batches that the reader gets."""
 GATHER_S = 0.01
 """The minimum time between two batches, so that lines arriving in quick succession are coalesced."""
@@ -53,9 +53,9 @@ class LogBuffer:
             self._missing += len(dropped)
 
     def take(self) -> LogLines:
-        """Remove and return about `TAKEN_BYTES` of the oldest lines, preceded by a notice if any lines were dropped."""
+        """Remove and return about `BATCH_BYTES` of the oldest lines, preceded by a notice if any lines were dropped."""
         taken: LogLines = []
-        left = TAKEN_BYTES
+        left = BATCH_BYTES
         while self._batches and left > 0:
             lines, size = self._batches.popleft()
             self._size -= size

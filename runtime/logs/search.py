@@ -22,7 +22,7 @@ def matcher(search: LogSearch) -> Callable[[LogLines], LogLines]:
     return lambda lines: [line for line in lines if folded in line.text.decode(errors="replace").casefold()]
 
 
-class Matching(AsyncIterator[LogLines]):
+class MatchingLines(AsyncIterator[LogLines]):
     """An iterator that filters batches of log lines down to those containing the search text."""
 
     def __init__(self, lines: AsyncIterator[LogLines], search: LogSearch) -> None:
@@ -35,7 +35,7 @@ class Matching(AsyncIterator[LogLines]):
                 return found
 
 
-class After(AsyncIterator[LogLines]):
+class PrependedLines(AsyncIterator[LogLines]):
     """An iterator that yields the batch `first`, and then the batches of `rest`."""
 
     def __init__(self, first: LogLines, rest: AsyncIterator[LogLines] | None = None) -> None:

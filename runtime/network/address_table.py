@@ -18,7 +18,7 @@ from consensus.store.state import State
 from runtime.network.route_table import list_affected_services
 from runtime.network.routes import Backend, Route, backend_of, balancing_policy
 from runtime.network.weights import weights_of
-from runtime.supervision.containment import Units
+from runtime.supervision.containment import UnitErrorBoundary
 
 SAME_PORT = 0
 """The backend port that means "the same port that the client connected to"."""
@@ -31,7 +31,7 @@ class AddressTable:
         self.routes: dict[str, Route] = {}
         self._state = State()
         self._address_by_service: dict[str, str] = {}
-        self._services = Units("address of service")
+        self._services = UnitErrorBoundary("address of service")
 
     def update_in_steps(self, state: State, touched_apps: Iterable[str]) -> Steps[set[str]]:
         """Recompute the services that may have changed, and return the addresses that were added, removed or changed.

@@ -39,11 +39,11 @@ class SmoothRoundRobin:
     def next(self, keys: Sequence[str], weights: Sequence[int]) -> int:
         """Advance the rotation and return the index of the selected key."""
         for _ in range(self._skip % max(1, sum(weights))):
-            self._turn(keys, weights)
+            self._order_by_strategy(keys, weights)
         self._skip = 0
-        return self._turn(keys, weights)
+        return self._order_by_strategy(keys, weights)
 
-    def _turn(self, keys: Sequence[str], weights: Sequence[int]) -> int:
+    def _order_by_strategy(self, keys: Sequence[str], weights: Sequence[int]) -> int:
         best = 0
         for i, (key, weight) in enumerate(zip(keys, weights, strict=True)):
             self._credit[key] = self._credit.get(key, 0) + weight
@@ -99,7 +99,7 @@ class Balancer:
         groups = [closed, [key for key in usable if key not in closed_keys]]
         if self._policy.prefer_local:
             groups = [part for group in groups for part in self._split_by_locality(group, local)]
-        keys = [key for group in groups if group for key in self._turn(group, client)]
+        keys = [key for group in groups if group for key in self._order_by_strategy(group, client)]
         sticky = self._sticky_backend(client, now_s)
         if sticky in closed:
             keys.remove(sticky)
@@ -138,7 +138,7 @@ class Balancer:
         key, until_s = self._clients.get(client, ("", 0.0))
         return key if self._policy.sticky_s and now_s < until_s else ""
 
-    def _turn(self, keys: list[str], client: str) -> list[str]:
+    def _order_by_strategy(self, keys: list[str], client: str) -> list[str]:
         """Return `keys` in the order in which to try them, starting with the strategy's choice."""
         match self._policy.strategy:
             case Strategy.RANDOM:

@@ -17,12 +17,12 @@ from typing import NamedTuple, TypeVar
 
 import trio
 
-from runtime.network.gathering import gathered
+from runtime.network.gathering import wait_for_bytes
 
 T = TypeVar("T")
 Bytes = bytes | bytearray | memoryview
 
-_PATIENCE_S = 0.2
+_THREAD_WAIT_S = 0.2
 """How long a thread waits for a socket before it hands the wait over to the event loop."""
 _BURST_S = 0.5
 """How long a transfer runs in a thread before returning to the event loop, which allows cancellation and fairness."""
@@ -51,7 +51,7 @@ It may be resumed in a different thread after each yield.
 """
 
 
-class BulkPieces(AsyncIterator[T]):
+class BulkChunks(AsyncIterator[T]):
     """An async iterator of data chunks that can alternatively be drained in a worker thread."""
 
     @abstractmethod
@@ -79,7 +79,7 @@ async def transfer(steps: Steps[T]) -> T:
     return result[0]
 
 
-def limited(steps: Steps[T], idle_s: float) -> Steps[T]:
+def with_idle_timeout(steps: Steps[T], idle_s: float) -> Steps[T]:
     """Wrap `steps` so that each of its waits raises TooSlowError after `idle_s`."""
     try:
         while True:
@@ -106,7 +106,7 @@ async def in_event_loop(steps: Steps[T]) -> T:
                 result: T = end.value
                 return result
             if waits.wanted_bytes > 1:
-                await gathered(waits.connection, waits.wanted_bytes, waits.gather_s)
+                await wait_for_bytes(waits.connection, waits.wanted_bytes, waits.gather_s)
             await _ready(waits)
     finally:
         steps.close()
@@ -149,4 +149,4 @@ def _is_ready(waits: Wait) -> bool:
                 return True
         finally:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 1)
-    return bool(poll.poll(_PATIENCE_S * 1000))
+    return bool(poll.poll(_THREAD_WAIT_S * 1000))

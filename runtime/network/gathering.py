@@ -11,7 +11,7 @@ from contextlib import suppress
 import trio
 
 
-async def gathered(connection: trio.socket.SocketType, wanted_bytes: int, timeout_s: float) -> None:
+async def wait_for_bytes(connection: trio.socket.SocketType, wanted_bytes: int, timeout_s: float) -> None:
     """Wait until `wanted_bytes` are readable, the connection ends, or `timeout_s` passes.
 
     The kernel enlarges its receive buffer as needed. Reaching the timeout costs more than several reads.

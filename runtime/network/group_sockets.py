@@ -26,7 +26,7 @@ from runtime.network.tcp_port import IP_FREEBIND
 
 log = structlog.get_logger()
 
-Place = tuple[str, str]
+BindTarget = tuple[str, str]
 """A protocol and a bind address for published ports. The address may be "" for the daemon's own, or `ALL_IPV6`."""
 _BACKLOG = 512
 _READY_PER_STEP = 64
@@ -39,7 +39,7 @@ class ClosedPortSet(Struct, frozen=True):
     `errno` is EMFILE if the file descriptor budget is exhausted.
     """
 
-    place: Place
+    place: BindTarget
     errno: int
     numbers: frozenset[int]
 
@@ -89,13 +89,13 @@ class GroupSockets:
         self._backoff = backoff
         self._ready = ready
         self._report = report
-        self._wanted: Mapping[Place, Set[int]] = {}
-        self._open: dict[Place, dict[int, socket.socket]] = {}
+        self._wanted: Mapping[BindTarget, Set[int]] = {}
+        self._open: dict[BindTarget, dict[int, socket.socket]] = {}
         self._by_descriptor: dict[int, tuple[PublishedPort, socket.socket]] = {}
         self._changed = trio.Event()
         self._closed_some = trio.Event()
 
-    def want(self, ports: Mapping[Place, Set[int]]) -> None:
+    def want(self, ports: Mapping[BindTarget, Set[int]]) -> None:
         if ports != self._wanted:
             self._wanted = ports
             self._changed.set()
@@ -109,7 +109,7 @@ class GroupSockets:
 
     def numbers(self, protocol: str) -> set[int]:
         """Return the port numbers that are desired or still open, on any address."""
-        known: Iterable[tuple[Place, Iterable[int]]] = (*self._wanted.items(), *self._open.items())
+        known: Iterable[tuple[BindTarget, Iterable[int]]] = (*self._wanted.items(), *self._open.items())
         return set().union(*(numbers for place, numbers in known if place[0] == protocol))
 
     async def wait_released(self, port: PublishedPort) -> None:
@@ -127,7 +127,7 @@ class GroupSockets:
             try:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._serve, poller)
-                    await self._keep(poller)
+                    await self._reconcile_sockets(poller)
             finally:
                 with trio.CancelScope(shield=True):
                     await self._close_except({}, poller)
@@ -138,7 +138,7 @@ class GroupSockets:
             for descriptor, _ in poller.poll(0, _READY_PER_STEP):
                 self._ready(*self._by_descriptor[descriptor])
 
-    async def _keep(self, poller: select.epoll) -> None:
+    async def _reconcile_sockets(self, poller: select.epoll) -> None:
         while True:
             self._changed = trio.Event()
             wanted = self._wanted
@@ -152,7 +152,7 @@ class GroupSockets:
                 await self._changed.wait()
                 self._backoff.reset()
 
-    async def _close_except(self, wanted: Mapping[Place, Set[int]], poller: select.epoll) -> None:
+    async def _close_except(self, wanted: Mapping[BindTarget, Set[int]], poller: select.epoll) -> None:
         for place, sockets in list(self._open.items()):
             for piece in split_work(sockets.keys() - wanted.get(place, ()), weight=_SOCKET_WORK):
                 for number in piece:
@@ -170,7 +170,7 @@ class GroupSockets:
         opened.close()
         self._files.give_back(1)
 
-    async def _open_missing(self, place: Place, numbers: Set[int], poller: select.epoll) -> list[ClosedPortSet]:
+    async def _open_missing(self, place: BindTarget, numbers: Set[int], poller: select.epoll) -> list[ClosedPortSet]:
         sockets = self._open.setdefault(place, {})
         missing = sorted(numbers - sockets.keys())
         failed: dict[int, list[int]] = {}

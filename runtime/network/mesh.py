@@ -53,7 +53,7 @@ from runtime.network.policy_check import PolicyCheck
 from runtime.network.port_groups import PortGroups
 from runtime.network.route_table import RouteTable, select_inputs
 from runtime.network.routes import Route, shift_backend
-from runtime.network.tcp_port import Aim, Allows, TcpPort, listen_tcp
+from runtime.network.tcp_port import BackendMapper, PolicyPredicate, TcpPort, listen_tcp
 from runtime.network.udp_port import UdpPort
 from runtime.peers.channel import PeerStreams
 from runtime.supervision.restarts import keep_running
@@ -263,7 +263,7 @@ class Mesh:
     def _make_group_proxy(self, group: PortGroup, nursery: trio.Nursery) -> tuple[Balancer, GroupProxy]:
         balancer = self._make_balancer()
 
-        def aim(number: int) -> Aim:
+        def aim(number: int) -> BackendMapper:
             return lambda backend: shift_backend(self._fsm.state, backend, number - port_number(group.first))
 
         proxy = GroupProxy(
@@ -438,7 +438,7 @@ class Mesh:
         finally:
             self._files.give_back(count)
 
-    def _tcp(self, port: SinglePort, balancer: Balancer, aim: Aim = lambda backend: backend) -> TcpPort:
+    def _tcp(self, port: SinglePort, balancer: Balancer, aim: BackendMapper = lambda backend: backend) -> TcpPort:
         config, allows = self._config, self._allows(port)
         return TcpPort(
             port,
@@ -450,7 +450,7 @@ class Mesh:
             aim=aim,
         )
 
-    def _udp(self, port: SinglePort, balancer: Balancer, aim: Aim = lambda backend: backend) -> UdpPort:
+    def _udp(self, port: SinglePort, balancer: Balancer, aim: BackendMapper = lambda backend: backend) -> UdpPort:
         return UdpPort(port, balancer, self._dialer, allows=self._allows(port), idle_s=self._config.udp_idle_s, aim=aim)
 
     def _bind_address(self, frontend: Frontend) -> tuple[str, int]:
@@ -458,7 +458,7 @@ class Mesh:
             return frontend.address or self._address, frontend.host_port
         return _gateway(self._overlay), 0
 
-    def _allows(self, frontend: Frontend) -> Allows:
+    def _allows(self, frontend: Frontend) -> PolicyPredicate:
         return lambda client, backend: self._policies.allows(self._fsm.state, client, backend, frontend)
 
     @contextmanager

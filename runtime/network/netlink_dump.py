@@ -32,13 +32,13 @@ def dump_through(kernel: socket.socket, kind: int, body: bytes) -> list[bytes]:
     bodies: list[bytes] = []
     for _ in range(_MAX_ATTEMPTS):
         kernel.send(request)
-        bodies, interrupted = _read_answers(kernel)
+        bodies, interrupted = _read_responses(kernel)
         if not interrupted:
             break
     return bodies
 
 
-def _read_answers(kernel: socket.socket) -> tuple[list[bytes], bool]:
+def _read_responses(kernel: socket.socket) -> tuple[list[bytes], bool]:
     """Read the message bodies of one dump, and return them with whether a change interrupted the dump."""
     bodies: list[bytes] = []
     interrupted = False

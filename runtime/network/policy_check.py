@@ -20,7 +20,7 @@ from runtime.network.nft.literals import parse_range
 from runtime.network.routes import Backend, Frontend, ServiceAddress
 
 
-class Clients(Struct, frozen=True):
+class AllowedClients(Struct, frozen=True):
     """The client IP addresses and ranges that network policies allow to connect to a set of containers.
 
     Attributes:
@@ -32,10 +32,10 @@ class Clients(Struct, frozen=True):
     refused: frozenset[str] = frozenset()
 
 
-def clients_of(state: State, backends: Sequence[Backend]) -> Clients:
+def find_allowed_clients(state: State, backends: Sequence[Backend]) -> AllowedClients:
     """Return the clients that may connect to all of `backends` (replicas of one app) through a node's TCP port."""
     if not state.network_policies or not backends:
-        return Clients()
+        return AllowedClients()
     policies, addresses = [policy.everywhere for policy in state.network_policies.values()], ContainerAddresses(state)
     targets = {
         (task.app, task.revision, each.container_port): (task, each)
@@ -47,7 +47,7 @@ def clients_of(state: State, backends: Sequence[Backend]) -> Clients:
         found = _admitted(state, policies, addresses, task, backend.container_port)
         admitted = found if admitted is None else admitted if found is None else admitted & found
     closed = [policy.selector for policy in policies if policy.closes("egress")]
-    return Clients(
+    return AllowedClients(
         admitted,
         frozenset(
             address

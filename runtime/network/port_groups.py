@@ -18,14 +18,14 @@ from runtime.network.balancer import Balancer
 from runtime.network.closed_ports import ClosedPorts
 from runtime.network.frontends import ALL_IPV6, PortGroup
 from runtime.network.group_proxy import GroupProxy
-from runtime.network.group_sockets import ClosedPortSet, GroupSockets, Place
+from runtime.network.group_sockets import BindTarget, ClosedPortSet, GroupSockets
 from runtime.network.open_files import FileBudget
 from runtime.network.routes import Route
 
 log = structlog.get_logger()
 
 
-class _Served:
+class _ServedGroup:
     """A port group that this node serves.
 
     `in_kernel` says whether kernel rules redirect its clients, so that it works without its ports' own sockets.
@@ -60,8 +60,8 @@ class PortGroups:
     ) -> None:
         self._closed = closed
         self._set_taken = set_taken
-        self._served: dict[PortGroup, _Served] = {}
-        self._published: dict[Place, list[_Served]] = {}
+        self._served: dict[PortGroup, _ServedGroup] = {}
+        self._published: dict[BindTarget, list[_ServedGroup]] = {}
         self._last_report: tuple[list[ClosedPortSet], frozenset[PublishedPort]] = [], frozenset()
         self.sockets = GroupSockets(bind_address, files, backoff, ready=self._take, report=self._report)
 
@@ -85,7 +85,7 @@ class PortGroups:
         sockets, at `ALL_IPV6`.
         """
         if group not in self._served:
-            self._served[group] = _Served(*make())
+            self._served[group] = _ServedGroup(*make())
         self._served[group].balancer.set_route(route)
         self._served[group].in_kernel = in_kernel
         self._served[group].has_ipv6 = has_ipv6
@@ -144,5 +144,5 @@ class PortGroups:
         return [closed_set(errno.EADDRINUSE, held), closed_set(ports.errno, ports.numbers - redirected - held)]
 
 
-def _numbers(groups: Iterable[_Served]) -> frozenset[int]:
+def _numbers(groups: Iterable[_ServedGroup]) -> frozenset[int]:
     return frozenset().union(*(served.proxy.group.numbers for served in groups))

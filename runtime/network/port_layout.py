@@ -17,7 +17,7 @@ from consensus.model.published_port import ALL_IPV4, PublishedPort, check_host_a
 from consensus.model.service import Service, ServicePort
 from consensus.steps import Steps, split_work
 from runtime.network.frontends import Frontend, PortGroup, ServiceAddress, SinglePort
-from runtime.supervision.containment import contain
+from runtime.supervision.containment import report_error
 
 MIN_GROUP_PORTS = 32
 """The minimum size of a port group. Fewer ports remain single frontends, each balanced separately."""
@@ -26,7 +26,7 @@ Variant = tuple[App, AppSpec]
 """An app paired with a spec that represents one of the distinct port lists among the app's revisions."""
 _Key = tuple[bool, str, str, int]
 """The key of a frontend port: whether it is virtual, its address, its protocol and its number."""
-_Shifts = tuple[int | None, ...]
+_PortOffsets = tuple[int | None, ...]
 """For each variant, the offset from the frontend's port to the container port; None if the variant does not serve
 it.
 """
@@ -44,9 +44,9 @@ class Exposure(Struct, frozen=True):
     is_ipv4_only: bool = False
 
 
-_Lead = tuple[_Shifts, ServicePort | None, Exposure]
+_Destination = tuple[_PortOffsets, ServicePort | None, Exposure]
 """The destination of a port; see `LaidOutPort`."""
-_USUAL = Exposure()
+_DEFAULT_EXPOSURE = Exposure()
 
 
 class LaidOutPort(Struct, frozen=True):
@@ -60,7 +60,7 @@ class LaidOutPort(Struct, frozen=True):
     frontend: Frontend
     targets: tuple[int | None, ...]
     external: ServicePort | None = None
-    exposure: Exposure = _USUAL
+    exposure: Exposure = _DEFAULT_EXPOSURE
 
 
 class _Targets:
@@ -131,7 +131,7 @@ def lay_out(service: Service, variants: Sequence[Variant]) -> Steps[list[LaidOut
     targets = [_Targets(*variant) for variant in variants]
     for each in targets:
         yield from each.read(service)
-    leads: dict[_Key, _Lead] = {}
+    leads: dict[_Key, _Destination] = {}
     for app in (app for app, spec in variants if spec is app.spec):
         for piece in split_work(app.ports_in(service.name, app.spec), weight=len(targets)):
             for port in piece:
@@ -145,7 +145,7 @@ def lay_out(service: Service, variants: Sequence[Variant]) -> Steps[list[LaidOut
 
 
 def _add_app_port(
-    leads: dict[_Key, _Lead], service: Service, app: App, port: Port, targets: Sequence[_Targets]
+    leads: dict[_Key, _Destination], service: Service, app: App, port: Port, targets: Sequence[_Targets]
 ) -> None:
     if (published := port.published) is not None and _may_open(app, published):
         found = [each.find_published(port, published) if each.app is app else None for each in targets]
@@ -155,7 +155,11 @@ def _add_app_port(
     number = port.number_in_service
     key = True, service.virtual_ip, port.protocol, number
     if service.virtual_ip and key not in leads:
-        leads[key] = _shifts([each.in_service.get((number, port.protocol)) for each in targets], number), None, _USUAL
+        leads[key] = (
+            _shifts([each.in_service.get((number, port.protocol)) for each in targets], number),
+            None,
+            _DEFAULT_EXPOSURE,
+        )
 
 
 def _may_open(app: App, published: PublishedPort) -> bool:
@@ -167,13 +171,13 @@ def _may_open(app: App, published: PublishedPort) -> bool:
     try:
         check_host_address(published.address)
     except ValueError as error:
-        contain(f"app {app.name}", error)
+        report_error(f"app {app.name}", error)
         return False
     return True
 
 
 def _add_service_port(
-    leads: dict[_Key, _Lead], service: Service, port: ServicePort, targets: Sequence[_Targets]
+    leads: dict[_Key, _Destination], service: Service, port: ServicePort, targets: Sequence[_Targets]
 ) -> None:
     found = [each.find_target(port) for each in targets]
     external = port if service.endpoints else None
@@ -181,15 +185,19 @@ def _add_service_port(
         exposure = Exposure(is_local=port.mode == "host")
         leads[False, "", port.protocol, port.host_port] = _shifts(found, port.host_port), external, exposure
     if service.virtual_ip:
-        leads[True, service.virtual_ip, port.protocol, port.port] = _shifts(found, port.port), external, _USUAL
+        leads[True, service.virtual_ip, port.protocol, port.port] = (
+            _shifts(found, port.port),
+            external,
+            _DEFAULT_EXPOSURE,
+        )
 
 
-def _shifts(container_ports: Sequence[int | None], number: int) -> _Shifts:
+def _shifts(container_ports: Sequence[int | None], number: int) -> _PortOffsets:
     return tuple([None if port is None else port - number for port in container_ports])
 
 
-def _group(leads: dict[_Key, _Lead]) -> Steps[list[LaidOutPort]]:
-    alike: dict[tuple[bool, str, str, _Lead], list[int]] = {}
+def _group(leads: dict[_Key, _Destination]) -> Steps[list[LaidOutPort]]:
+    alike: dict[tuple[bool, str, str, _Destination], list[int]] = {}
     for piece in split_work(leads.items()):
         for (is_virtual, address, protocol, number), lead in piece:
             alike.setdefault((is_virtual, address, protocol, lead), []).append(number)
@@ -201,7 +209,9 @@ def _group(leads: dict[_Key, _Lead]) -> Steps[list[LaidOutPort]]:
     return layout
 
 
-def _frontends(is_virtual: bool, address: str, protocol: str, lead: _Lead, numbers: list[int]) -> Iterator[LaidOutPort]:
+def _frontends(
+    is_virtual: bool, address: str, protocol: str, lead: _Destination, numbers: list[int]
+) -> Iterator[LaidOutPort]:
     shifts, external, exposure = lead
     is_group = len(numbers) >= MIN_GROUP_PORTS
     for number in [min(numbers)] if is_group else numbers:

@@ -17,7 +17,7 @@ import trio
 from consensus.commands import ReportPorts
 from consensus.model.node import HostPort, Node
 from consensus.model.published_port import PublishedPort
-from consensus.replica.attempts import insist
+from consensus.replica.attempts import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.network.host_ports import PROC, ephemeral_ports, ports_listened_on
@@ -87,7 +87,7 @@ class PortReporter:
     async def refresh(self) -> None:
         """Scan now, and wait until the result has been committed to the cluster state."""
         await self._rescan()
-        await insist(self._proposer, self._make_report(taken=self._taken()))
+        await retry_until_committed(self._proposer, self._make_report(taken=self._taken()))
 
     def _taken(self) -> tuple[HostPort, ...]:
         inputs = taken, foreign = self._mesh.taken_for_good, self.foreign_ports

@@ -12,7 +12,7 @@ from itertools import chain
 from consensus.steps import Steps, run_steps, split_work
 from consensus.store.state import State
 from runtime.network.routes import Frontend, Route, ServiceRouter, restrict_to_node
-from runtime.supervision.containment import Units
+from runtime.supervision.containment import UnitErrorBoundary
 
 _INPUT_TABLES = (
     "tasks",
@@ -42,7 +42,7 @@ class RouteTable:
         self._state = State()
         self._by_service: dict[str, dict[Frontend, Route]] = {}
         self._routers: dict[str, ServiceRouter] = {}
-        self._services = Units("service")
+        self._services = UnitErrorBoundary("service")
 
     def update(self, state: State, touched_apps: Iterable[str]) -> set[Frontend]:
         """Run `update_in_steps` to completion."""
@@ -88,7 +88,7 @@ class RouteTable:
 
 def list_affected_services(before: State, state: State, touched_apps: Iterable[str]) -> set[str]:
     """Return the names of services whose routes may have changed. `touched_apps` were written since `before`."""
-    if has_other_holders(before, state) or _get_basis(before) != _get_basis(state):
+    if have_serving_nodes_changed(before, state) or _get_basis(before) != _get_basis(state):
         return {*before.services, *state.services}
     names = set(state.services.diff(before.services))
     for app in {*touched_apps, *list_deployed_apps(before, state)}:
@@ -107,7 +107,7 @@ def list_deployed_apps(before: State, state: State) -> list[str]:
     return [deployment.app for deployment in deployments if deployment is not None]
 
 
-def has_other_holders(before: State, state: State) -> bool:
+def have_serving_nodes_changed(before: State, state: State) -> bool:
     """Return whether the set of nodes whose replicas can receive traffic has changed."""
     return any(_holds_tasks(before, key) != _holds_tasks(state, key) for key in state.nodes.diff(before.nodes))
 

@@ -15,14 +15,14 @@ from runtime.network.balancer import Balancer
 from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.pump import SocketBytes, pump
 from runtime.network.routes import Backend, Frontend, ServiceAddress
-from runtime.supervision.containment import contained
-from runtime.supervision.problems import note_problem
+from runtime.supervision.containment import catch_and_report
+from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
 
-Allows = Callable[[str, Backend], bool]
+PolicyPredicate = Callable[[str, Backend], bool]
 """A predicate for whether network policies let a client (given by IP address) reach a backend."""
-Aim = Callable[[Backend], Backend | None]
+BackendMapper = Callable[[Backend], Backend | None]
 """Maps the backend for a port group's first port to the backend for another of its ports, or None if it is gone."""
 
 IP_FREEBIND = 15
@@ -70,10 +70,10 @@ class TcpPort:
         balancer: Balancer,
         dialer: Dialer,
         *,
-        allows: Allows,
+        allows: PolicyPredicate,
         max_connections: int,
         idle_s: float,
-        aim: Aim = lambda backend: backend,
+        aim: BackendMapper = lambda backend: backend,
     ) -> None:
         self._aim = aim
         self._frontend = frontend
@@ -104,7 +104,7 @@ class TcpPort:
                 except OSError as error:
                     self._slots.release_on_behalf_of(token)
                     log.warning("mesh_accept_failed", port=str(self._frontend), reason=str(error))
-                    note_problem("mesh_accept_failed", str(error), subject=str(self._frontend))
+                    record_problem("mesh_accept_failed", str(error), subject=str(self._frontend))
                     await trio.sleep(_ACCEPT_PAUSE_S)
                     continue
                 except BaseException:
@@ -122,7 +122,7 @@ class TcpPort:
 
     async def forward(self, stream: trio.SocketStream) -> None:
         """Serve one accepted connection, and close it."""
-        with contained(f"port {self._frontend}"):
+        with catch_and_report(f"port {self._frontend}"):
             async with stream:
                 await self._proxy(stream)
 

@@ -17,8 +17,8 @@ from runtime.network.balancer import Balancer
 from runtime.network.datagrams import DATAGRAM_BYTES, exchange
 from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.routes import Frontend
-from runtime.network.tcp_port import Aim, Allows
-from runtime.supervision.containment import contained
+from runtime.network.tcp_port import BackendMapper, PolicyPredicate
+from runtime.supervision.containment import catch_and_report
 
 log = structlog.get_logger()
 
@@ -73,9 +73,9 @@ class UdpPort:
         balancer: Balancer,
         dialer: Dialer,
         *,
-        allows: Allows,
+        allows: PolicyPredicate,
         idle_s: float,
-        aim: Aim = lambda backend: backend,
+        aim: BackendMapper = lambda backend: backend,
     ) -> None:
         self._aim = aim
         self._frontend = frontend
@@ -115,7 +115,7 @@ class UdpPort:
 
     async def forward(self, client: UdpClient) -> None:
         """Forward one client's datagrams until it goes idle, switching backends if its backend leaves the route."""
-        with contained(f"port {self._frontend}"):
+        with catch_and_report(f"port {self._frontend}"):
             while await self._proxy(client):
                 await trio.lowlevel.checkpoint()
 

@@ -18,7 +18,7 @@ from msgspec import Struct
 from consensus.commands import ReportDevices
 from consensus.encoding import bounded_yaml
 from consensus.log.features import COMMANDS_SINCE
-from consensus.model.devices import ALL, MOST_DEVICES, NVIDIA, is_cdi_name
+from consensus.model.devices import ALL, MAX_DEVICES, NVIDIA, is_cdi_name
 from consensus.model.node import Node
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -28,7 +28,7 @@ from runtime.node.reporter import NodeReporter
 
 log = structlog.get_logger()
 
-LOOK_S = 15.0
+POLL_S = 15.0
 DEFAULT_FOLDERS = ("/etc/cdi", "/var/run/cdi")
 
 
@@ -83,7 +83,7 @@ def _parse(path: Path) -> dict[str, frozenset[str]]:
     return found
 
 
-def make_offer(files: Mapping[str, frozenset[str]]) -> dict[str, tuple[str, ...]]:
+def map_device_units(files: Mapping[str, frozenset[str]]) -> dict[str, tuple[str, ...]]:
     """Map each CDI device name to the allocatable units that it covers.
 
     A name covers the devices of its kind whose device files it includes.
@@ -91,7 +91,7 @@ def make_offer(files: Mapping[str, frozenset[str]]) -> dict[str, tuple[str, ...]
     offer = {}
     names = sorted(files, key=lambda name: (name.endswith(f"={ALL}"), len(files[name]), len(name), name))
     units_by_kind: dict[str, list[str]] = {}
-    for name in names[:MOST_DEVICES]:
+    for name in names[:MAX_DEVICES]:
         kind, _, own = name.partition("=")
         units = units_by_kind.setdefault(kind, [])
         included = tuple(unit for unit in units if own == ALL or (files[unit] and files[unit] <= files[name]))
@@ -122,18 +122,18 @@ class DeviceWatch:
                 return None
             return ReportDevices(node_id, boot_id=boot_id, devices=self._offer)
 
-        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._look_again)
+        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._rescan_after_delay)
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await self._look()
+        await self._scan()
         await self._reporter.run()
 
-    async def _look_again(self) -> None:
-        await trio.sleep(LOOK_S if self._may_have_devices else math.inf)
-        await self._look()
+    async def _rescan_after_delay(self) -> None:
+        await trio.sleep(POLL_S if self._may_have_devices else math.inf)
+        await self._scan()
 
-    async def _look(self) -> None:
+    async def _scan(self) -> None:
         try:
             info = await self._engine.info() if self._may_have_devices else None
         except EngineError as error:
@@ -148,4 +148,4 @@ class DeviceWatch:
             files = {name: each for name, each in files.items() if name.startswith(f"{NVIDIA}/gpu=")}
         for problem in set(problems).difference(self._problems):
             log.warning("cdi_file_unreadable", reason=problem)
-        self._offer, self._problems = await trio.to_thread.run_sync(make_offer, files), problems
+        self._offer, self._problems = await trio.to_thread.run_sync(map_device_units, files), problems

@@ -17,14 +17,14 @@ from consensus.replica.state_machine import StateMachine
 from runtime import labels
 from runtime.engine.base import Engine
 from runtime.engine.errors import ContainerNotFound, EngineError
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
 
 RETRY_S = 10.0
 
 
-class FormerNodes:
+class FormerNodeCleaner:
     """Removes this machine's containers that belong to nodes that have left the cluster.
 
     `caught_up` waits until the local state is up to date.
@@ -83,5 +83,5 @@ class FormerNodes:
                 continue
             except EngineError as error:
                 log.warning("container_not_removed", container=engine_id, reason=str(error))
-                note_problem("container_not_removed", str(error), subject=engine_id[:12], again_s=RETRY_S)
+                record_problem("container_not_removed", str(error), subject=engine_id[:12], again_s=RETRY_S)
                 await trio.sleep(RETRY_S)

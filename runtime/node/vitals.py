@@ -41,7 +41,7 @@ def unpack(data: bytes) -> NodeVitals | None:
         return None
 
 
-class VitalsSampler:
+class ResourceSampler:
     """Takes a sample every `sample_s` seconds, and passes it to `publish` in encoded form.
 
     `count_nodes` returns the cluster's size. The larger the cluster, the fewer samples are published.

@@ -20,7 +20,7 @@ R = TypeVar("R")
 Download: TypeAlias = AbstractAsyncContextManager[AsyncIterator[bytes]]
 
 
-class Piece(Struct, frozen=True, omit_defaults=True):
+class Chunk(Struct, frozen=True, omit_defaults=True):
     """A frame with one chunk of an archive. The last frame has either `end`, or the `problem` that broke the
     transfer.
     """
@@ -30,19 +30,19 @@ class Piece(Struct, frozen=True, omit_defaults=True):
     problem: str = ""
 
 
-async def send_pieces(stream: PeerStream, pieces: AsyncIterator[bytes]) -> None:
+async def send_chunks(stream: PeerStream, pieces: AsyncIterator[bytes]) -> None:
     """Send all chunks, followed by the end marker. Raises the errors of `pieces` and of the stream."""
     async for piece in pieces:
-        await send_frame(stream, Piece(piece))
-    await send_frame(stream, Piece(end=True))
+        await send_frame(stream, Chunk(piece))
+    await send_frame(stream, Chunk(end=True))
 
 
-async def next_piece(frames: FrameReader) -> bytes:
+async def next_chunk(frames: FrameReader) -> bytes:
     """Receive the next chunk. Raises StopAsyncIteration at the end, and FrameError if the archive is incomplete."""
     data = await frames.next()
     if data is None:
         raise FrameError("the archive is truncated")
-    piece = msgspec.msgpack.decode(data, type=Piece)
+    piece = msgspec.msgpack.decode(data, type=Chunk)
     if piece.problem:
         raise FrameError(piece.problem)
     if piece.end:
@@ -50,7 +50,7 @@ async def next_piece(frames: FrameReader) -> bytes:
     return piece.data
 
 
-class ReceivedPieces(AsyncIterator[bytes]):
+class ReceivedChunks(AsyncIterator[bytes]):
     """An iterator over the chunks of an archive from another node. Raises `incomplete` or `errors.unreachable`."""
 
     def __init__(self, node_id: str, frames: FrameReader, errors: ErrorFamily, incomplete: type[Exception]) -> None:
@@ -62,7 +62,7 @@ class ReceivedPieces(AsyncIterator[bytes]):
     async def __anext__(self) -> bytes:
         with self._errors.translate(self._node_id):
             try:
-                return await next_piece(self._frames)
+                return await next_chunk(self._frames)
             except (FrameError, msgspec.MsgspecError) as error:
                 raise self._incomplete(f"the archive from node {self._node_id} is incomplete: {error}") from error
 
@@ -79,7 +79,7 @@ def declare_download(name: str, request_type: type[Q], errors: ErrorFamily) -> S
             async with nodes.open_stream(node_id, name, request) as stream:
                 frames = FrameReader(stream)
                 await errors.require(frames, node_id)
-                yield ReceivedPieces(node_id, frames, errors, errors.base)
+                yield ReceivedChunks(node_id, frames, errors, errors.base)
 
     async def respond(handler: Callable[[Q], Download], peer: str, body: Any, stream: PeerStream) -> None:
         has_started = False
@@ -89,9 +89,9 @@ def declare_download(name: str, request_type: type[Q], errors: ErrorFamily) -> S
                 async with handler(errors.decode_request(body, request_type)) as pieces:
                     await send_frame(stream, Response())
                     has_started = True
-                    await send_pieces(stream, pieces)
+                    await send_chunks(stream, pieces)
             except errors.base as error:
-                await send_frame(stream, Piece(problem=str(error)) if has_started else errors.encode(error))
+                await send_frame(stream, Chunk(problem=str(error)) if has_started else errors.encode(error))
 
     return StreamingService(name, download, respond)
 
@@ -109,14 +109,14 @@ def declare_upload(
             async with nodes.open_stream(node_id, name, request) as stream:
                 # The node closes the stream if it rejects the upload. Its response has the reason.
                 with suppress(PeerError):
-                    await send_pieces(stream, pieces)
+                    await send_chunks(stream, pieces)
                     await stream.send_eof()
                 return msgspec.convert((await errors.require(FrameReader(stream), node_id)).value, response_type)
 
     async def respond(
         handler: Callable[[Q, AsyncIterator[bytes]], Awaitable[R]], peer: str, body: Any, stream: PeerStream
     ) -> None:
-        pieces = ReceivedPieces(peer, FrameReader(stream), errors, incomplete)
+        pieces = ReceivedChunks(peer, FrameReader(stream), errors, incomplete)
         try:
             response = Response(value=await handler(errors.decode_request(body, request_type), pieces))
         except errors.base as error:

@@ -70,7 +70,7 @@ async def _measured(
     return 0, f"du was not finished within {_MEASURE_S:g} s"
 
 
-class CacheKeeper:
+class CacheCleaner:
     """Deletes the cache volumes of deleted pipelines, and those that a pipeline no longer declares."""
 
     def __init__(self, fsm: StateMachine, node_id: str, caches: DockerCaches) -> None:
@@ -81,10 +81,10 @@ class CacheKeeper:
     async def run(self) -> None:
         while True:
             pipelines = self._fsm.state.pipelines
-            await self._tidy()
+            await self._delete_obsolete()
             await self._fsm.wait_for_change(pipelines=pipelines)
 
-    async def _tidy(self) -> None:
+    async def _delete_obsolete(self) -> None:
         """Delete obsolete caches, retrying until it works: a deleted pipeline's last container may take a moment to
         exit.
         """

@@ -28,7 +28,7 @@ from msgspec import Struct
 
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
-from consensus.model.urls import without_login
+from consensus.model.urls import without_credentials
 from runtime import oom_scores
 from runtime.outgoing_tls import find_git_ca, provide_ca_file
 from runtime.pipelines import git_urls, lfs
@@ -38,8 +38,8 @@ from runtime.request_errors import REQUEST_ERRORS, describe_error
 from runtime.user_urls import Address, UserUrls
 
 TIMEOUT_S = 600.0
-LOOK_TIMEOUT_S = 30.0
-_PASSED_ON = (
+LS_REMOTE_TIMEOUT_S = 30.0
+_INHERITED_VARIABLES = (
     "PATH",
     "HTTPS_PROXY",
     "https_proxy",
@@ -59,7 +59,7 @@ certificates.
 
 _REDIRECTED = re.compile(r"The requested URL returned error: 30[1278]$")
 _FETCH = ("fetch", "--depth=1", "--no-tags", "--no-recurse-submodules")
-_OF_REPOSITORY = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY", "GIT_COMMON_DIR")
+_HOOK_VARIABLES = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY", "GIT_COMMON_DIR")
 """Variables that git sets for hooks. They would redirect git commands to the hook's repository."""
 _SETTINGS = (
     "core.hooksPath=/dev/null",
@@ -74,7 +74,7 @@ _SHA256 = "--object-format=sha256"
 _PEELED = "^{}"
 """An annotated tag has a hash of its own. `git ls-remote` lists its commit under the name with this suffix."""
 _PERSONAL_SCHEMES = ("https", "http", "ssh", "git")
-_DEEPEST = 10
+_MAX_SUBMODULE_DEPTH = 10
 """The maximum nesting depth of submodules."""
 _LFS_TIMEOUT_S = 60.0
 
@@ -144,7 +144,7 @@ class Repository:
         `depth` is this repository's submodule nesting level. Also raises ExtraFailed and OSError.
         """
         git = partial(self._git, folder, show, {})
-        with _limit(TIMEOUT_S):
+        with _git_timeout(TIMEOUT_S):
             await git("init", "--quiet", "--template=", *_choose_format(ref))
             try:
                 name = await self._fetch(ref, folder, show)
@@ -161,16 +161,16 @@ class Repository:
         await self._add_submodules(folder, show, extras, depth)
         return Commit(hash=hash_, message=message[:200], author=author[:200])
 
-    async def check_out_parts(self, ref: str, folder: Path, patterns: Sequence[str]) -> str:
+    async def check_out_sparse(self, ref: str, folder: Path, patterns: Sequence[str]) -> str:
         """Check out only the files of `ref` that match `patterns` into the empty `folder`, and return the commit's
         hash.
 
         The patterns have the syntax of ``.gitignore``. Most servers then send no other files. Also raises OSError.
         """
         git = partial(self._git, folder, _ignore, {})
-        with _limit(TIMEOUT_S):
+        with _git_timeout(TIMEOUT_S):
             await git("init", "--quiet", "--template=")
-            await self._ask(folder, _ignore, *_FETCH, "--quiet", "--filter=blob:none", refs=(ref,))
+            await self._run_remote(folder, _ignore, *_FETCH, "--quiet", "--filter=blob:none", refs=(ref,))
             hash_ = (await git("rev-parse", "--verify", "FETCH_HEAD^{commit}")).strip()
             await trio.Path(folder / ".git/info").mkdir(exist_ok=True)
             await trio.Path(folder / ".git/info/sparse-checkout").write_text("\n".join(patterns))
@@ -181,7 +181,7 @@ class Repository:
     async def _fetch(self, ref: str, folder: Path, show: Show) -> str:
         """Fetch `ref`, and return a name for its commit."""
         try:
-            await self._ask(folder, show, *_FETCH, refs=(ref,))
+            await self._run_remote(folder, show, *_FETCH, refs=(ref,))
         except CheckoutFailed as error:
             if ref.startswith("refs/heads/") and isinstance(error, RefMissing):
                 raise CheckoutFailed(_describe_missing(ref.removeprefix("refs/heads/"))) from error
@@ -189,7 +189,7 @@ class Repository:
                 raise
             # Some servers serve only the tips of branches, and no server resolves short hashes.
             refs = ("refs/heads/*:refs/remotes/origin/*", "refs/tags/*:refs/tags/*")
-            await self._ask(folder, show, "fetch", "--quiet", "--no-recurse-submodules", refs=refs)
+            await self._run_remote(folder, show, "fetch", "--quiet", "--no-recurse-submodules", refs=refs)
             try:
                 return (await self._git(folder, _ignore, {}, "rev-parse", "--verify", f"{ref}^{{commit}}")).strip()
             except CheckoutFailed:
@@ -225,8 +225,8 @@ class Repository:
     def _open_submodule(self, given: str, depth: int) -> Repository:
         if not given:
             raise CheckoutFailed("expected its url in .gitmodules")
-        if depth >= _DEEPEST:
-            raise CheckoutFailed(f"expected at most {_DEEPEST} levels of submodules")
+        if depth >= _MAX_SUBMODULE_DEPTH:
+            raise CheckoutFailed(f"expected at most {_MAX_SUBMODULE_DEPTH} levels of submodules")
         url = self._choose_protocol(git_urls.resolve_submodule(given, self._url))
         if find_server(url) != find_server(self._url):
             return Repository(url, "", self._urls, personal=self._personal)
@@ -284,7 +284,7 @@ class Repository:
         settings = await self._read_settings(folder, ".lfsconfig", "lfs")
         given = settings.get("lfs.url") or settings.get("remote.origin.lfsurl") or ""
         if given and not git_urls.expand_scp(given).startswith("ssh://"):
-            return lfs.Link(without_login(given))
+            return lfs.Link(without_credentials(given))
         url = self._choose_protocol(given or self._url)
         if find_server(url).scheme != "ssh":
             return lfs.Link(git_urls.derive_lfs_url(url))
@@ -293,7 +293,7 @@ class Repository:
         # An alias runs in a shell, with the ssh command that git itself would use.
         alias = 'alias.lfs-login=!eval "${GIT_SSH_COMMAND:-$(git config core.sshCommand || echo ssh)}" \'"$@"\' #'
         command = f"git-lfs-authenticate {shlex.quote(path)} download"
-        with _limit(TIMEOUT_S):
+        with _git_timeout(TIMEOUT_S):
             answer = await self._connect(folder, _ignore, "-c", alias, "lfs-login", *server, command)
         try:
             return msgspec.json.decode(os.fsencode(answer), type=lfs.Link)
@@ -317,15 +317,15 @@ class Repository:
         # v1.0-rc1 comes before v1.0.
         options = ("--tags", "--sort=-version:refname") if tags else ()
         refs = () if tags else (f"refs/heads/{spec.branch}",)
-        with _limit(LOOK_TIMEOUT_S):
-            found = await self._ask(folder, _ignore, "ls-remote", *options, refs=refs)
+        with _git_timeout(LS_REMOTE_TIMEOUT_S):
+            found = await self._run_remote(folder, _ignore, "ls-remote", *options, refs=refs)
         lines = (line.partition("\t") for line in os.fsencode(found).decode(errors="replace").split("\n")[:-1])
         hashes = {ref: hash_ for hash_, _, ref in lines}
         for ref, hash_ in hashes.items():
             tag = ref.removeprefix("refs/tags/")
             if ref in refs:  # Git also lists other refs whose names end like the branch's.
                 return Commit(hash=hash_)
-            if tags and not tag.endswith(_PEELED) and spec.trigger_config.takes_tag(tag):
+            if tags and not tag.endswith(_PEELED) and spec.trigger_config.matches_tag(tag):
                 return Commit(hash=hashes.get(ref + _PEELED, hash_), tag=tag)
         if tags:
             raise CheckoutFailed(f"the repository has no tag that matches {', '.join(tags)}")
@@ -333,8 +333,8 @@ class Repository:
 
     async def list_branches(self, folder: Path) -> tuple[str, list[str]]:
         """Return the default branch, and all branches. `folder` may be any directory outside of a repository."""
-        with _limit(LOOK_TIMEOUT_S):
-            found = await self._ask(folder, _ignore, "ls-remote", "--symref", refs=("HEAD", "refs/heads/*"))
+        with _git_timeout(LS_REMOTE_TIMEOUT_S):
+            found = await self._run_remote(folder, _ignore, "ls-remote", "--symref", refs=("HEAD", "refs/heads/*"))
         text = os.fsencode(found).decode(errors="replace")
         branches = re.findall(r"^[0-9a-f]+\trefs/heads/(.+)$", text, re.MULTILINE)
         if not branches:
@@ -349,9 +349,9 @@ class Repository:
         `folder` must be empty.
         """
         git = partial(self._git, folder, _ignore, {})
-        with _limit(TIMEOUT_S):
+        with _git_timeout(TIMEOUT_S):
             await git("init", "--quiet", "--bare", "--template=", *_choose_format(new))
-            fetch = partial(self._ask, folder, _ignore, *_FETCH, "--quiet", "--filter=blob:none")
+            fetch = partial(self._run_remote, folder, _ignore, *_FETCH, "--quiet", "--filter=blob:none")
             await fetch(refs=(new,))
             try:
                 await fetch(refs=(old,))
@@ -360,7 +360,7 @@ class Repository:
             found = await git("diff-tree", "-r", "-z", "--name-only", "--no-renames", old, new)
         return os.fsencode(found).decode(errors="replace").split("\0")[:-1]
 
-    async def _ask(self, folder: Path, show: Show, *command: str, refs: Sequence[str]) -> str:
+    async def _run_remote(self, folder: Path, show: Show, *command: str, refs: Sequence[str]) -> str:
         """Run a git command against the remote URL, following one redirect, and return its output."""
 
         async def ask() -> str:
@@ -405,7 +405,9 @@ class Repository:
         asked = "/info/refs?service=git-upload-pack"
         try:
             async with (
-                self._urls.client(timeout_s=LOOK_TIMEOUT_S, follow_redirects=True, ca_file=find_git_ca()) as client,
+                self._urls.client(
+                    timeout_s=LS_REMOTE_TIMEOUT_S, follow_redirects=True, ca_file=find_git_ca()
+                ) as client,
                 client.stream(
                     "GET", self._url.rstrip("/") + asked, headers=_encode_login(self._login, self._url)
                 ) as answer,
@@ -519,7 +521,7 @@ def _encode_login(login: str, url: str) -> dict[str, str]:
 
 
 @contextmanager
-def _limit(seconds: float) -> Iterator[None]:
+def _git_timeout(seconds: float) -> Iterator[None]:
     """Apply a timeout to a block of git commands. Raises CheckoutFailed on timeout, or if git is not installed."""
     if shutil.which("git") is None:
         raise CheckoutFailed("this machine has no git; install the package git")
@@ -534,13 +536,13 @@ async def _ignore(line: str) -> None:
 
 
 def _copy_user_environment() -> dict[str, str]:
-    return {name: value for name, value in os.environ.items() if name not in _OF_REPOSITORY}
+    return {name: value for name, value in os.environ.items() if name not in _HOOK_VARIABLES}
 
 
 def _make_node_environment() -> dict[str, str]:
     ca_file = provide_ca_file(find_git_ca())
     return {
-        **{name: os.environ[name] for name in _PASSED_ON if name in os.environ},
+        **{name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ},
         **({"GIT_SSL_CAINFO": ca_file} if ca_file else {}),
         # Ignore the configuration of the daemon's user, and any .gitconfig in the repository itself.
         "HOME": "/nonexistent",

@@ -11,7 +11,7 @@ from consensus.model.pipeline_run import CaseCounts, PipelineRun
 from consensus.model.pipeline_step import PipelineStep
 from consensus.model.quantity import duration_s
 from runtime.engine.docker.caches import DockerCaches
-from runtime.engine.docker.step_cgroups import ending
+from runtime.engine.docker.step_cgroups import describe_exit_code
 from runtime.engine.docker.workspaces import DockerWorkspace
 from runtime.engine.errors import PathNotFound
 from runtime.pipelines import caches, junit, step_secrets, workspace
@@ -48,7 +48,7 @@ class Commands:
         """
         value_of = partial(self._tools.secret, self._pipeline.namespace)
         folder = f"{self._run.id}-{self._run.attempt}"
-        async with step_secrets.opened(step.secrets, value_of, self._tools.memory, folder) as secrets:
+        async with step_secrets.open_secrets(step.secrets, value_of, self._tools.memory, folder) as secrets:
             self._progress.hide(secrets.values)
             env, timeout_s = {**self._env, **step.env, **secrets.env}, duration_s(step.timeout)
             code = None
@@ -64,15 +64,15 @@ class Commands:
         if code is None:
             raise self._progress.failed(f"not finished within {timeout_s:g} s")
         if step.reports_path:
-            await self._judge(await self._reports(place, step.reports_path))
+            await self._evaluate_test_results(await self._reports(place, step.reports_path))
         if code:
-            raise self._progress.failed(ending(code))
+            raise self._progress.failed(describe_exit_code(code))
 
-    async def _judge(self, counts: CaseCounts | None) -> None:
+    async def _evaluate_test_results(self, counts: CaseCounts | None) -> None:
         if counts is None:
             return
         self._counts.append(counts)
-        await self._progress.tested(junit.total(self._counts))
+        await self._progress.report_tests(junit.total(self._counts))
         if counts.failed:
             cases = "".join(f"\n  {name}" for name in counts.failures)
             total = counts.failed + counts.passed + counts.skipped
@@ -84,13 +84,13 @@ class Commands:
         try:
             async for piece in place.read(path):
                 archive += piece
-                if len(archive) > workspace.MOST_REPORT_BYTES:
+                if len(archive) > workspace.MAX_REPORT_BYTES:
                     await self._progress.line(f"{path} was not read: it is larger than 64 MiB")
                     return None
         except PathNotFound:
             await self._progress.line(f"there are no reports at {path}")
             return None
-        hide = self._progress.without_hidden
+        hide = self._progress.mask_secrets
         counts, problems = await trio.to_thread.run_sync(workspace.read_reports, bytes(archive), hide)
         await self._progress.show(problems)
         if not counts:

@@ -11,13 +11,13 @@ from consensus.model.pipeline_stack import PipelineStack
 
 TRY_AGAIN = 75
 """The exit code if the cluster did not respond, as during an election: EX_TEMPFAIL of sysexits.h."""
-REASON = "\x1e"
+REASON_PREFIX = "\x1e"
 """The prefix of the output line that says why the deploy failed."""
-READ = "\x1f"
+READ_PATH_PREFIX = "\x1f"
 """The prefix of each output line that names a path which the deploy read outside the stack's folder."""
-HIDE = "\x1c"
+MASK_PREFIX = "\x1c"
 """The prefix of each output line that holds a decrypted value, which must be masked in the log."""
-WAITS = "\x1d"
+WAITING_MARKER = "\x1d"
 """The output line that signals that the deploy is now only waiting. From then on, killing the process is harmless."""
 
 

@@ -38,7 +38,7 @@ async def deploy(pipeline: Pipeline, run: PipelineRun, image: BuiltImage, tools:
     progress.step = DEPLOY
     command = DeployPipelineRun(run_id=run.id, attempt=run.attempt, image=image)
     while True:
-        await _rollout_ended(pipeline, tools, progress)
+        await _wait_for_rollout_end(pipeline, tools, progress)
         await progress.line(f"deploying {image.name}@{image.digest} as app {pipeline.app}")
         try:
             await tools.report(command)
@@ -49,7 +49,7 @@ async def deploy(pipeline: Pipeline, run: PipelineRun, image: BuiltImage, tools:
             return
 
 
-async def _rollout_ended(pipeline: Pipeline, tools: Tools, progress: Progress) -> None:
+async def _wait_for_rollout_end(pipeline: Pipeline, tools: Tools, progress: Progress) -> None:
     index, shown = tools.watch.index, ""
     while rollout := tools.rollout(pipeline):
         if rollout != shown:

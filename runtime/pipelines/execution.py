@@ -14,11 +14,11 @@ from pathlib import Path
 import trio
 
 from consensus.model.image import pinned
-from consensus.model.namespace import in_command
+from consensus.model.namespace import format_for_command
 from consensus.model.node import ConditionKind
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import CLONE, IMAGE, BuiltImage, Commit, PipelineRun
-from runtime.builds.base_images import base_images, find_base_platforms, find_obstacle
+from runtime.builds.base_images import base_images, explain_forbidden_dockerfile, find_base_platforms
 from runtime.container_access import GatewayError
 from runtime.engine.docker.workspaces import DockerWorkspaces
 from runtime.engine.errors import EngineError
@@ -64,7 +64,7 @@ class Execution:
             raise self._progress.failed(f"a disk of node {self._tools.node_id} is nearly full")
         if failure is not None:
             # Mask secrets, because the reason is stored in the cluster and sent to external servers.
-            raise StepFailed(self._progress.without_hidden(str(failure)))
+            raise StepFailed(self._progress.mask_secrets(str(failure)))
 
     async def _watch_disk(self, steps: trio.CancelScope) -> None:
         await self._tools.conditions.until(ConditionKind.DISK_FULL)
@@ -109,7 +109,7 @@ class Execution:
         try:
             commit = await repository.check_out(spec.branch, known, source, progress.line, extras)
         except ExtraFailed as error:
-            argument = in_command(self._pipeline.name, self._pipeline.namespace)
+            argument = format_for_command(self._pipeline.name, self._pipeline.namespace)
             way_out = f"`hivemind pipeline update {argument} --no-{error.extra}`"
             raise CheckoutFailed(f"{error}; to build without these files: {way_out}") from error
         await progress.line(f"{commit.hash} {commit.message}")
@@ -125,8 +125,8 @@ class Execution:
         first, *others = self._spec.commands
         await self._progress.begin(first.name)
         image = await commands.image_of(first)
-        name = workspace.name_of(self._tools.node_id, self._run.id, self._run.attempt)
-        files = workspace.pieces_of(self._files)
+        name = workspace.volume_name(self._tools.node_id, self._run.id, self._run.attempt)
+        files = workspace.read_chunks(self._files)
         async with workspaces.opened(self._tools.node_id, name, image, files, workspace.ROOT) as place:
             try:
                 await commands.run(first, image, place)
@@ -178,7 +178,7 @@ class Execution:
         image = self._pipeline.name_image(commit)
         args: dict[str, str | None] = {**self._variables(commit), **options.build_args}
         confined = self._pipeline.author_rights == "namespaces"
-        if confined and (obstacle := find_obstacle(context.dockerfile, args)):
+        if confined and (obstacle := explain_forbidden_dockerfile(context.dockerfile, args)):
             raise StepFailed(f"{IMAGE}: {name}: {obstacle}")
         request = BuildRequest(
             confined=confined,
@@ -188,7 +188,7 @@ class Execution:
             bases=base_images(context.dockerfile, args),
             base_platforms=find_base_platforms(context.dockerfile, args),
         )
-        digest = await self._built(request, context.path)
+        digest = await self._build_image(request, context.path)
         if self._spec.deployment_config is None:
             return
         architectures = self._tools.architectures(self._pipeline.namespace, image)
@@ -208,7 +208,7 @@ class Execution:
         except GatewayError as error:
             await self._progress.line(f"{image.name} was not scanned: {error}")
 
-    async def _built(self, request: BuildRequest, context: Path) -> str:
+    async def _build_image(self, request: BuildRequest, context: Path) -> str:
         """Build the image and return its digest."""
         end = BuildEvent()
 
@@ -219,7 +219,7 @@ class Execution:
             elif event.log:
                 await self._progress.line(event.log)
 
-        await self._tools.builder.build(request, workspace.pieces_of(context), emit)
+        await self._tools.builder.build(request, workspace.read_chunks(context), emit)
         if end.error:
             raise StepFailed(f"{IMAGE}: {end.error}")
         return end.digest

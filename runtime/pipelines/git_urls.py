@@ -12,7 +12,7 @@ from urllib.parse import urljoin, urlsplit
 from msgspec import Struct
 
 from consensus.model.ssh import parse_ssh_address
-from consensus.model.urls import url_problems, without_login
+from consensus.model.urls import url_problems, without_credentials
 
 _SCP = re.compile(r"(?P<server>(?:\w[\w.+-]*@)?(?:\w[\w.-]*|\[[0-9a-fA-F:.]+\])):(?![:]|//)(?P<path>[^-].*)")
 _PORTS = {"https": 443, "http": 80, "ssh": 22, "git": 9418}
@@ -85,7 +85,7 @@ def convert_to_https(url: str, parent: str) -> str:
 def resolve_submodule(url: str, parent: str) -> str:
     """Return the address of a submodule whose `url` may be relative to the repository `parent`."""
     if not url.startswith(("./", "../")):
-        return url if url.startswith("ssh://") else without_login(url)
+        return url if url.startswith("ssh://") else without_credentials(url)
     scp = _SCP.fullmatch(parent)
     base = urlsplit(parent).path if scp is None else scp["path"]
     path = urljoin(f"https://server/{base.strip('/')}/", url).removeprefix("https://server")

@@ -14,8 +14,8 @@ from xml.parsers import expat
 
 from consensus.model.pipeline_run import CaseCounts
 
-MOST_NAMED = 20
-_LONGEST = 300
+MAX_NAMED_FAILURES = 20
+_MAX_FAILURE_LENGTH = 300
 _CONTROL = re.compile(rb"\x1b\[[0-9;]*m|[\x00-\x08\x0b\x0c\x0e-\x1f]")
 _REFERENCE = re.compile(rb"&#(?:x0*(?:[0-8bcef]|1[0-9a-f])|0*(?:[0-8]|1[124-9]|2[0-9]|3[01]));", re.IGNORECASE)
 
@@ -46,7 +46,7 @@ def total(counts: Iterable[CaseCounts]) -> CaseCounts:
         passed=sum(one.passed for one in each),
         failed=sum(one.failed for one in each),
         skipped=sum(one.skipped for one in each),
-        failures=[name for one in each for name in one.failures][:MOST_NAMED],
+        failures=[name for one in each for name in one.failures][:MAX_NAMED_FAILURES],
     )
 
 
@@ -69,7 +69,10 @@ class _Reader:
     @property
     def counts(self) -> CaseCounts:
         return CaseCounts(
-            passed=self._passed, failed=self._failed, skipped=self._skipped, failures=self._failures[:MOST_NAMED]
+            passed=self._passed,
+            failed=self._failed,
+            skipped=self._skipped,
+            failures=self._failures[:MAX_NAMED_FAILURES],
         )
 
     def _refuse(self, *_: Any) -> None:
@@ -100,7 +103,7 @@ class _Reader:
         if self._result == "failed":
             self._failed += 1
             case, message = self._hide(self._case), " ".join(self._hide(self._message).split())
-            self._failures.append(f"{case}: {message}"[:_LONGEST] if message else case[:_LONGEST])
+            self._failures.append(f"{case}: {message}"[:_MAX_FAILURE_LENGTH] if message else case[:_MAX_FAILURE_LENGTH])
         elif self._result == "skipped":
             self._skipped += 1
         else:

@@ -22,10 +22,10 @@ from msgspec import Struct, field
 from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
 from runtime.request_errors import REQUEST_ERRORS
 
-_LARGEST_POINTER = 1024
-_LARGEST_ANSWER = 8 * 1024 * 1024
-_BATCH = 100
-_MOST_REDIRECTS = 10
+_MAX_POINTER_BYTES = 1024
+_MAX_RESPONSE_BYTES = 8 * 1024 * 1024
+_BATCH_SIZE = 100
+_MAX_REDIRECTS = 10
 _MEDIA_TYPE = "application/vnd.git-lfs+json"
 _POINTER = re.compile(
     rb"version https://(?:git-lfs|hawser)\.github\.com/spec/v1\s+(?P<extension>(?:ext-\S+ \S+\s+)*)"
@@ -51,7 +51,7 @@ class Link(Struct, frozen=True):
     header: dict[str, str] | None = None
 
 
-class _Problem(Struct, frozen=True):
+class _ObjectError(Struct, frozen=True):
     message: str = ""
 
 
@@ -59,10 +59,10 @@ class _Object(Struct, frozen=True):
     oid: str
     authenticated: bool | None = None
     actions: dict[str, Link | None] | None = None
-    error: _Problem | None = None
+    error: _ObjectError | None = None
 
 
-class _Answer(Struct, frozen=True):
+class _BatchResponse(Struct, frozen=True):
     objects: list[_Object] = field(default_factory=list)
 
 
@@ -76,7 +76,7 @@ def find_pointers(folder: Path, names: Iterable[str]) -> dict[Pointer, list[str]
     for name in names:
         path = root / name
         # Skip symlinks, which may point outside the checkout.
-        if not path.is_file() or path.resolve() != path or path.stat().st_size >= _LARGEST_POINTER:
+        if not path.is_file() or path.resolve() != path or path.stat().st_size >= _MAX_POINTER_BYTES:
             continue
         if (match := _POINTER.fullmatch(path.read_bytes())) is None:
             continue
@@ -101,8 +101,8 @@ class LfsServer:
         """Download the contents of `pointers` into their files in `folder`. Raises CheckoutFailed and OSError."""
         wanted = list(pointers)
         try:
-            for start in range(0, len(wanted), _BATCH):
-                batch = wanted[start : start + _BATCH]
+            for start in range(0, len(wanted), _BATCH_SIZE):
+                batch = wanted[start : start + _BATCH_SIZE]
                 found = await self._locate(batch)
                 for pointer in batch:
                     first, *others = pointers[pointer]
@@ -123,10 +123,10 @@ class LfsServer:
                 raise CheckoutFailed(f"the server responded with status {answer.status_code}")
             async for piece in answer.aiter_bytes():
                 data += piece
-                if len(data) > _LARGEST_ANSWER:
-                    raise CheckoutFailed(f"the server's response has more than {_LARGEST_ANSWER} bytes")
+                if len(data) > _MAX_RESPONSE_BYTES:
+                    raise CheckoutFailed(f"the server's response has more than {_MAX_RESPONSE_BYTES} bytes")
         try:
-            return {item.oid: item for item in msgspec.json.decode(data, type=_Answer).objects}
+            return {item.oid: item for item in msgspec.json.decode(data, type=_BatchResponse).objects}
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise CheckoutFailed(f"the server's response is invalid: {error}") from None
 
@@ -159,7 +159,7 @@ class LfsServer:
     async def _open(self, method: str, link: Link, body: bytes | None = None) -> AsyncIterator[httpx2.Response]:
         """Send a request and follow redirects, sending the headers of `link` only to the original server."""
         url = link.href
-        for _ in range(_MOST_REDIRECTS):
+        for _ in range(_MAX_REDIRECTS):
             check_url(url, self._schemes)
             headers = dict(link.header or {})
             if find_server(url) != find_server(link.href):
@@ -169,4 +169,4 @@ class LfsServer:
                     yield answer
                     return
                 url = str(answer.next_request.url)
-        raise CheckoutFailed(f"the server redirects more than {_MOST_REDIRECTS} times")
+        raise CheckoutFailed(f"the server redirects more than {_MAX_REDIRECTS} times")

@@ -11,10 +11,10 @@ from msgspec import Struct
 
 from runtime.peers.nodes import Service
 
-MOST_BYTES = 16 * 1024 * 1024
+MAX_LOG_BYTES = 16 * 1024 * 1024
 PART_BYTES = 256 * 1024
-_LONGEST_LINE = 16 * 1024
-_CUT = "the log is longer than 16 MiB; the rest is not kept"
+_MAX_LINE_LENGTH = 16 * 1024
+_TRUNCATION_MESSAGE = "the log is longer than 16 MiB; the rest is not kept"
 
 
 class LogPart(Struct, frozen=True):
@@ -55,13 +55,13 @@ class RunLogs:
     def _add(self, run_id: str, step: str, lines: Collection[str]) -> None:
         with self._path(run_id).open("ab") as file:
             size = file.tell()
-            if size > MOST_BYTES:
+            if size > MAX_LOG_BYTES:
                 return
-            shown = (_shown(line) for text in lines for line in text.split("\n"))
-            text = "".join(f"{step}: {line[:_LONGEST_LINE]}\n" for line in shown).encode(errors="replace")
+            shown = (_visible_text(line) for text in lines for line in text.split("\n"))
+            text = "".join(f"{step}: {line[:_MAX_LINE_LENGTH]}\n" for line in shown).encode(errors="replace")
             file.write(text)
-            if size + len(text) > MOST_BYTES:
-                file.write(f"{step}: {_CUT}\n".encode())
+            if size + len(text) > MAX_LOG_BYTES:
+                file.write(f"{step}: {_TRUNCATION_MESSAGE}\n".encode())
 
     async def read(self, run_id: str, offset: int) -> LogPart:
         """Return a chunk of complete lines starting at `offset`, or no lines if the run has no log."""
@@ -89,6 +89,6 @@ class RunLogs:
                 path.unlink(missing_ok=True)
 
 
-def _shown(line: str) -> str:
+def _visible_text(line: str) -> str:
     """Return the text that a terminal would show for a line that progress bars overwrite repeatedly."""
     return line.rstrip("\r").rpartition("\r")[2]

@@ -18,7 +18,7 @@ from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRun, PipelineRunStatus
 
-_LONGEST_DESCRIPTION = 140
+_MAX_DESCRIPTION_LENGTH = 140
 """GitHub rejects longer commit status descriptions."""
 _STATES = {
     PipelineRunStatus.RUNNING: "pending",
@@ -49,7 +49,7 @@ class Notice(Struct, frozen=True):
     server_type: str = ""
 
 
-def contents(pipeline: Pipeline, run: PipelineRun) -> dict[str, object]:
+def build_webhook_body(pipeline: Pipeline, run: PipelineRun) -> dict[str, object]:
     """Return the JSON body that is posted to the pipeline's `webhook_url`."""
     commit, tests, deployed = run.commit or Commit(), run.tests, run.deployed
     return {
@@ -74,7 +74,7 @@ def contents(pipeline: Pipeline, run: PipelineRun) -> dict[str, object]:
 
 def webhook(pipeline: Pipeline, run: PipelineRun, secret: str) -> Notice:
     """Build the request to `webhook_url`. If there is a secret, sign the request the way GitHub does."""
-    body = json.dumps(contents(pipeline, run)).encode()
+    body = json.dumps(build_webhook_body(pipeline, run)).encode()
     headers = {"X-Hivemind-Delivery": f"{run.id}-{run.status}"}
     if secret:
         headers["X-Hub-Signature-256"] = f"sha256={sign_hex(secret, body)}"
@@ -113,4 +113,4 @@ def _description(run: PipelineRun) -> str:
             text += " was canceled"
         elif run.ended_at_s is not None:
             text += f" took {run.ended_at_s - run.created_at_s:.0f} s"
-    return text if len(text) <= _LONGEST_DESCRIPTION else f"{text[: _LONGEST_DESCRIPTION - 1]}…"
+    return text if len(text) <= _MAX_DESCRIPTION_LENGTH else f"{text[: _MAX_DESCRIPTION_LENGTH - 1]}…"

@@ -21,15 +21,15 @@ from runtime.pipelines.deploy_keys import is_private_key
 from runtime.pipelines.logs import RunLogs
 from runtime.pipelines.notice import Notice
 from runtime.pipelines.poster import NotTaken, Poster
-from runtime.supervision.containment import contain
+from runtime.supervision.containment import report_error
 
 log = structlog.get_logger()
 
-PAUSES_S = (0.0, 5.0, 30.0, 120.0, 600.0)
+RETRY_DELAYS_S = (0.0, 5.0, 30.0, 120.0, 600.0)
 """The delay before each attempt, unless the server asks for a longer one."""
 
 
-def teller(state: State, run: PipelineRun) -> str:
+def choose_notifying_node(state: State, run: PipelineRun) -> str:
     """Return the id of the node that sends a run's notifications, or "" if no node is ready."""
     ready = [node.id for node in state.nodes.values() if node.status is NodeStatus.READY]
     return run.node_id if run.node_id in ready else min(ready, default="")
@@ -52,7 +52,7 @@ class Notifier:
         secret: Callable[[str, str], bytes],
         logs: RunLogs,
         report: Callable[[AnyCommand], Awaitable[None]],
-        pauses_s: tuple[float, ...] = PAUSES_S,
+        pauses_s: tuple[float, ...] = RETRY_DELAYS_S,
     ) -> None:
         self._fsm = fsm
         self._poster = poster
@@ -67,39 +67,39 @@ class Notifier:
         served: set[str] = set()
 
         async def serve(notice_id: str) -> None:
-            while (due := self._due(notice_id)) is not None:
-                await self._tell(due)
+            while (due := self._get_pending(notice_id)) is not None:
+                await self._deliver(due)
             served.remove(notice_id)
 
         async with trio.open_nursery() as nursery:
             while True:
                 for notice_id in self._fsm.state.pipeline_notices:
-                    if notice_id not in served and self._due(notice_id) is not None:
+                    if notice_id not in served and self._get_pending(notice_id) is not None:
                         served.add(notice_id)
                         nursery.start_soon(serve, notice_id)
                 await self._fsm.watch.wait_past(self._fsm.watch.index)
                 await self._fsm.watch.wait_until(lambda: self._fsm.state.pipeline_notices)
 
-    def _due(self, notice_id: str) -> PipelineNotice | None:
+    def _get_pending(self, notice_id: str) -> PipelineNotice | None:
         """Return the pending notice if this node must send it, otherwise None.
 
         When a run ends, its pending notice is replaced by a new one with the same id.
         """
         state = self._fsm.state
         due = state.pipeline_notices.get(notice_id)
-        return due if due is not None and teller(state, due.run) == self._node_id else None
+        return due if due is not None and choose_notifying_node(state, due.run) == self._node_id else None
 
-    async def _tell(self, due: PipelineNotice) -> None:
+    async def _deliver(self, due: PipelineNotice) -> None:
         """Send a notice, retrying until it is accepted, rejected or no longer pending. Failures are logged."""
         reason = await self._send(due)
         if reason is None:
             return
         if reason:
             log.warning("pipeline_notice_not_taken", run=due.run.id, reason=reason)
-            await self._show(due, reason)
+            await self._append_to_run_log(due, reason)
         await self._report(EndPipelineNotice(due.id, due.run.status))
 
-    async def _show(self, due: PipelineNotice, reason: str) -> None:
+    async def _append_to_run_log(self, due: PipelineNotice, reason: str) -> None:
         if due.run.node_id == self._node_id:
             await self._logs.add(due.run.id, "notice", [reason])
 
@@ -111,7 +111,7 @@ class Notifier:
         reason, asked_s = "", 0.0
         for pause_s in self._pauses_s:
             with trio.move_on_after(max(pause_s, asked_s)):
-                while self._due(due.id) is due:
+                while self._get_pending(due.id) is due:
                     await self._fsm.watch.wait_past(self._fsm.watch.index)
                 return None
             try:
@@ -126,9 +126,9 @@ class Notifier:
                 if not error.temporary:
                     break
                 if pause_s == 0:
-                    await self._show(due, f"{reason}; more attempts follow")
+                    await self._append_to_run_log(due, f"{reason}; more attempts follow")
             except Exception as error:
-                contain(f"pipeline {due.run.pipeline}", error)
+                report_error(f"pipeline {due.run.pipeline}", error)
                 return f"{due.target}: internal error: {type(error).__name__}"
         return reason
 

@@ -33,20 +33,20 @@ from runtime.peers.nodes import NOTHING, Service
 from runtime.pipelines.checkout import Repository
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.tools import Tools, repository_of
-from runtime.supervision.containment import contain, contained
-from runtime.supervision.problems import end_problem, note_problem
+from runtime.supervision.containment import catch_and_report, report_error
+from runtime.supervision.problems import end_problem, record_problem
 
 log = structlog.get_logger()
 
-_REFUSED_AGAIN_S = 600.0
+_REJECTION_REPEAT_S = 600.0
 """Repeated rejections of a pipeline's runs count as one problem if it polls at most twice this far apart."""
 TICK_S = 2.0
 RETRY_S = 60.0
-ATTEMPTS = 10
+MAX_POLL_ATTEMPTS = 10
 """The maximum number of attempts for an explicitly requested poll."""
-FAILURES = 3
+FAILURES_BEFORE_ALERT = 3
 """The number of consecutive failed polls that raises an alert. A failed poll is retried within RETRY_S."""
-REPORT_S = 240.0
+REPORT_INTERVAL_S = 240.0
 """The minimum interval between records of successful polls, because each record is a Raft log entry."""
 POLL_ONCE = Service("pipeline.poll", str, NOTHING, timeout_s=3.0)
 """Asks a node to poll the named pipeline's repository soon. Gitea waits 5 s for the webhook that calls it."""
@@ -73,7 +73,7 @@ def _choose(able: Sequence[str], pipeline: Pipeline) -> str:
     return able[zlib.crc32(pipeline.name.encode()) % len(able)] if able else ""
 
 
-def command_for(state: State, pipeline: Pipeline, found: Commit) -> PushToPipeline | None:
+def build_run_command(state: State, pipeline: Pipeline, found: Commit) -> PushToPipeline | None:
     """Return the command that starts a run for `found`, the newest commit or tag.
 
     Returns None if a run for it has already started, or if the latest run is in progress and has no commit yet, so that
@@ -126,22 +126,22 @@ class PipelinePoller:
             async with trio.open_nursery() as nursery:
                 for name in asked:
                     own.pop(name, None)  # Two concurrent polls would share a folder.
-                    nursery.start_soon(self._look_as_asked, name)
+                    nursery.start_soon(self._poll_on_request, name)
                 for name, pipeline in own.items():
-                    with contained(f"pipeline {name}"):
+                    with catch_and_report(f"pipeline {name}"):
                         interval_s = min(pipeline.poll_s or 0.0, RETRY_S if self._failures[name] else math.inf)
                         if now_s >= self._looked_s.get(name, -float("inf")) + interval_s:
                             self._looked_s[name] = now_s
-                            nursery.start_soon(self.look, pipeline)
+                            nursery.start_soon(self.check_once, pipeline)
             await trio.sleep(TICK_S)
 
-    async def _look_as_asked(self, name: str) -> None:
+    async def _poll_on_request(self, name: str) -> None:
         _, attempts = self._asked.pop(name)
         pipeline = self._fsm.state.pipelines.get(name)
-        if pipeline is not None and not await self.look(pipeline) and attempts + 1 < ATTEMPTS:
+        if pipeline is not None and not await self.check_once(pipeline) and attempts + 1 < MAX_POLL_ATTEMPTS:
             self._asked.setdefault(name, (trio.current_time() + RETRY_S, attempts + 1))
 
-    async def look(self, pipeline: Pipeline) -> bool:
+    async def check_once(self, pipeline: Pipeline) -> bool:
         """Poll the repository, and start a run if a new commit or tag matches the pipeline's triggers.
 
         Returns False if the poll failed or was inconclusive and should be repeated.
@@ -153,14 +153,16 @@ class PipelinePoller:
             pipeline = state.pipelines.get(pipeline.name, pipeline)
             # A webhook builds the most recently pushed tag, which need not be the highest tag.
             is_watched = pipeline.spec.poll_interval is not None or pipeline.is_waiting_for_webhook or not found.tag
-            command = command_for(state, pipeline, found) if is_watched else None
-            if command is not None and await self._concerns(pipeline, found, repository):
+            command = build_run_command(state, pipeline, found) if is_watched else None
+            if command is not None and await self._has_relevant_changes(pipeline, found, repository):
                 if self._fsm.state.pipelines.get(pipeline.name, pipeline).newest != built:
                     return False  # A run has started meanwhile, maybe for a newer commit.
                 outcome = (await self._proposer.propose(command)).outcome
                 if isinstance(outcome, Refusal):
                     log.warning("pipeline_not_begun", pipeline=pipeline.name, reason=outcome.message)
-                    note_problem("pipeline_not_begun", outcome.message, subject=pipeline.name, again_s=_REFUSED_AGAIN_S)
+                    record_problem(
+                        "pipeline_not_begun", outcome.message, subject=pipeline.name, again_s=_REJECTION_REPEAT_S
+                    )
                 else:
                     end_problem("pipeline_not_begun", subject=pipeline.name)
         except (CheckoutFailed, ConsensusError, OSError) as error:
@@ -168,7 +170,7 @@ class PipelinePoller:
             if not isinstance(error, ConsensusError):
                 await self._report(pipeline.name, str(error) or type(error).__name__)
         except Exception as error:
-            contain(f"pipeline {pipeline.name}", error)
+            report_error(f"pipeline {pipeline.name}", error)
         else:
             await self._report(pipeline.name, "")
             return True
@@ -181,13 +183,13 @@ class PipelinePoller:
             return
         if error:
             # A new message for an ongoing failure, such as a different duration, is not worth a Raft log entry.
-            is_news = self._failures[name] >= FAILURES and not pipeline.poll_error
+            is_news = self._failures[name] >= FAILURES_BEFORE_ALERT and not pipeline.poll_error
         else:
-            is_news = bool(pipeline.poll_error) or abs(clock.now_s() - pipeline.seen_at_s) >= REPORT_S
+            is_news = bool(pipeline.poll_error) or abs(clock.now_s() - pipeline.seen_at_s) >= REPORT_INTERVAL_S
         if is_news and state.feature_level >= OBSERVED_SYNC:
             await try_command(self._proposer, ReportPoll(name, error[:500]))
 
-    async def _concerns(self, pipeline: Pipeline, found: Commit, repository: Repository) -> bool:
+    async def _has_relevant_changes(self, pipeline: Pipeline, found: Commit, repository: Repository) -> bool:
         """Return whether files that match the pipeline's trigger paths have changed since the last built commit."""
         triggers, built = pipeline.triggers, pipeline.newest
         if not triggers.paths or not is_commit_id(built):
@@ -202,7 +204,7 @@ class PipelinePoller:
         finally:
             with trio.CancelScope(shield=True):
                 await trio.to_thread.run_sync(lambda: shutil.rmtree(folder, ignore_errors=True))
-        if paths is None or await trio.to_thread.run_sync(triggers.concern, paths):
+        if paths is None or await trio.to_thread.run_sync(triggers.matches_changes, paths):
             return True
         self._ignored[pipeline.name] = looked
         return False

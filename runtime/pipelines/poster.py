@@ -19,12 +19,12 @@ from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_a
 from runtime.user_urls import UserUrls
 
 TIMEOUT_S = 15.0
-_LATER = (408, 425, 429)
-_MOVED = (301, 302, 307, 308)
-_MOST_REDIRECTS = 5
+_RETRYABLE_STATUSES = (408, 425, 429)
+_REDIRECT_STATUSES = (301, 302, 307, 308)
+_MAX_REDIRECTS = 5
 _RATE_LIMIT_PAUSE_S = 60.0
 """GitHub asks clients to wait this long if its rate limit response specifies no delay."""
-_LONGEST_PAUSE_S = 3600.0
+_MAX_PAUSE_S = 3600.0
 """GitHub's rate limits are per hour."""
 
 
@@ -60,7 +60,7 @@ class Poster:
                     answer = await _post_by_project_id(client, notice) or answer
         except REQUEST_ERRORS as error:
             raise NotTaken(describe_error(error), temporary=True) from error
-        _check(notice, answer)
+        _check_response(notice, answer)
 
 
 async def _send(client: httpx2.AsyncClient, notice: Notice, method: str, url: str) -> httpx2.Response:
@@ -70,9 +70,9 @@ async def _send(client: httpx2.AsyncClient, notice: Notice, method: str, url: st
     succeed. Raises NotTaken.
     """
     headers = {"User-Agent": "hivemind", "Content-Type": "application/json", **notice.headers}
-    for _ in range(_MOST_REDIRECTS + 1):
+    for _ in range(_MAX_REDIRECTS + 1):
         answer = await client.request(method, url, content=notice.body if method == "POST" else None, headers=headers)
-        if not notice.server_type or answer.status_code not in _MOVED or answer.next_request is None:
+        if not notice.server_type or answer.status_code not in _REDIRECT_STATUSES or answer.next_request is None:
             return answer
         place = answer.next_request.url
         if not keeps_server(url, str(place)):
@@ -81,7 +81,7 @@ async def _send(client: httpx2.AsyncClient, notice: Notice, method: str, url: st
                 f"the server redirects to {server}, but the token is only sent to the original server", temporary=False
             )
         url = str(place)
-    raise NotTaken(f"the server redirects more than {_MOST_REDIRECTS} times", temporary=False)
+    raise NotTaken(f"the server redirects more than {_MAX_REDIRECTS} times", temporary=False)
 
 
 async def _post_by_project_id(client: httpx2.AsyncClient, notice: Notice) -> httpx2.Response | None:
@@ -100,7 +100,7 @@ async def _post_by_project_id(client: httpx2.AsyncClient, notice: Notice) -> htt
     return await _send(client, notice, "POST", f"{project_url.rpartition('/')[0]}/{project.id}/statuses/{commit}")
 
 
-def _check(notice: Notice, answer: httpx2.Response) -> None:
+def _check_response(notice: Notice, answer: httpx2.Response) -> None:
     """Raise NotTaken unless the response `answer` means that the server has accepted the notification."""
     code, is_gitlab = answer.status_code, notice.server_type == "gitlab"
     if answer.is_success:
@@ -110,9 +110,11 @@ def _check(notice: Notice, answer: httpx2.Response) -> None:
     text = " ".join(answer.text.split())[:200]
     if is_gitlab and code == 400 and "via :run from :running" in text:
         return  # An earlier attempt has set this status.
-    pause_s = min(_LONGEST_PAUSE_S, _compute_pause_s(answer))
+    pause_s = min(_MAX_PAUSE_S, _compute_pause_s(answer))
     # GitLab responds with 409 while another status is being set on the same commit.
-    temporary = code >= 500 or code in _LATER or (code == 403 and pause_s > 0) or (code == 409 and is_gitlab)
+    temporary = (
+        code >= 500 or code in _RETRYABLE_STATUSES or (code == 403 and pause_s > 0) or (code == 409 and is_gitlab)
+    )
     raise NotTaken(f"status {code}{text and f': {text}'}", temporary=temporary, retry_after_s=pause_s)
 
 

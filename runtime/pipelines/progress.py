@@ -17,8 +17,8 @@ from consensus.model.pipeline_stack import IgnoredFile
 from runtime.pipelines.tools import StepFailed, Tools
 
 _LAST_LINES = 10
-_SHORTEST_HIDDEN = 4
-_HIDDEN = "***"
+_MIN_MASKED_LENGTH = 4
+_MASK = "***"
 
 
 class Progress:
@@ -41,7 +41,7 @@ class Progress:
         self._last.clear()
         await self._advance(commit=commit)
 
-    async def tested(self, counts: CaseCounts) -> None:
+    async def report_tests(self, counts: CaseCounts) -> None:
         """Report the cumulative test results so far. Raises StepFailed if the run has ended."""
         await self._advance(tests=counts)
 
@@ -77,16 +77,16 @@ class Progress:
         lines = {line.strip() for value in values for line in value.splitlines()}
         lines.update(self._hidden)
         # Longest first, because one value may contain another.
-        self._hidden = sorted((line for line in lines if len(line) >= _SHORTEST_HIDDEN), key=len, reverse=True)
+        self._hidden = sorted((line for line in lines if len(line) >= _MIN_MASKED_LENGTH), key=len, reverse=True)
 
-    def without_hidden(self, text: str) -> str:
+    def mask_secrets(self, text: str) -> str:
         for value in self._hidden:
-            text = text.replace(value, _HIDDEN)
+            text = text.replace(value, _MASK)
         return text
 
     async def show(self, lines: Sequence[str]) -> None:
         """Append lines to the current step's log, with secrets masked."""
-        shown = [self.without_hidden(line) for line in lines]
+        shown = [self.mask_secrets(line) for line in lines]
         self._last.extend(shown)
         await self._tools.logs.add(self._run.id, self.step, shown)
 

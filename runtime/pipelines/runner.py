@@ -17,30 +17,30 @@ import trio
 from consensus.commands import AnyCommand, EndPipelineRun
 from consensus.model.pipeline_run import PipelineRun
 from consensus.outcomes import Refusal
-from consensus.replica.attempts import insist
+from consensus.replica.attempts import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.engine.errors import EngineError
 from runtime.pipelines import workspace
-from runtime.pipelines.caches import CacheKeeper
+from runtime.pipelines.caches import CacheCleaner
 from runtime.pipelines.deploying import StackDeployer
 from runtime.pipelines.execution import Execution
 from runtime.pipelines.notifier import Notifier
 from runtime.pipelines.tools import StepFailed, Tools
-from runtime.supervision.containment import contain
+from runtime.supervision.containment import report_error
 from runtime.supervision.workers import Work, Workers
 
 log = structlog.get_logger()
 
-Key = tuple[str, int]
+AttemptKey = tuple[str, int]
 """The id of a run, and the number of the attempt."""
-_LONGEST_REASON = 8000
+_MAX_REASON_LENGTH = 8000
 
 
 async def record_progress(proposer: Proposer, command: AnyCommand) -> None:
     """Record a run's progress in the cluster state. Raises StepFailed if the cluster rejects the command."""
-    if isinstance(outcome := await insist(proposer, command), Refusal):
+    if isinstance(outcome := await retry_until_committed(proposer, command), Refusal):
         raise StepFailed(outcome.message)
 
 
@@ -63,23 +63,23 @@ class PipelineRunner:
         self._stacks = stacks
         self._notifier = notifier
         self._caught_up = caught_up
-        self._executing: set[Key] = set()
+        self._executing: set[AttemptKey] = set()
 
     async def run(self) -> None:
         await self._caught_up()
-        await self._tidy()
+        await self._clean_up_files()
         try:
-            await self._follow()
+            await self._reconcile_runs()
         finally:
             self._tools.memory.close()
 
-    async def _follow(self) -> None:
+    async def _reconcile_runs(self) -> None:
         seen = self._fsm.state.pipeline_runs
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._notifier.run)
-            nursery.start_soon(self._tidy_engine)
+            nursery.start_soon(self._clean_up_workspaces)
             if self._tools.workspaces is not None:
-                keeper = CacheKeeper(self._fsm, self._tools.node_id, self._tools.workspaces.caches)
+                keeper = CacheCleaner(self._fsm, self._tools.node_id, self._tools.workspaces.caches)
                 nursery.start_soon(keeper.run)
             workers = Workers(nursery)
             while True:
@@ -90,13 +90,13 @@ class PipelineRunner:
                 workers.update(self._plan(nursery))
                 await self._fsm.wait_for_change(pipeline_runs=runs)
 
-    async def _tidy(self) -> None:
+    async def _clean_up_files(self) -> None:
         """Remove the files left behind by runs that were interrupted when the daemon stopped."""
         await trio.to_thread.run_sync(lambda: shutil.rmtree(self._tools.folder, ignore_errors=True))
         await trio.to_thread.run_sync(self._tools.memory.remove)
         await self._tools.logs.keep_only(frozenset(self._fsm.state.pipeline_runs))
 
-    async def _tidy_engine(self) -> None:
+    async def _clean_up_workspaces(self) -> None:
         """Delete the containers and volumes of ended attempts, retrying while the container engine is unreachable."""
         if self._tools.workspaces is None:
             return None
@@ -110,16 +110,16 @@ class PipelineRunner:
 
     def _has_ended(self, name: str) -> bool:
         """Return whether the workspace `name` is unused by all attempts that are executing."""
-        return all(name != workspace.name_of(self._tools.node_id, *key) for key in self._executing)
+        return all(name != workspace.volume_name(self._tools.node_id, *key) for key in self._executing)
 
-    def _own_runs(self) -> dict[Key, PipelineRun]:
+    def _own_runs(self) -> dict[AttemptKey, PipelineRun]:
         return {
             (run.id, run.attempt): run
             for run in self._fsm.state.pipeline_runs.values()
             if run.node_id == self._tools.node_id and not run.status.ended
         }
 
-    def _plan(self, nursery: trio.Nursery) -> dict[Key, tuple[str, Work]]:
+    def _plan(self, nursery: trio.Nursery) -> dict[AttemptKey, tuple[str, Work]]:
         """Return the attempts that this node should be executing, each with a label and its task.
 
         An attempt that was handed over to the leader may finish on this node, but is not started again.
@@ -135,15 +135,15 @@ class PipelineRunner:
         folder = self._tools.folder / f"{run.id}-{run.attempt}"
         self._executing.add(key)
         try:
-            await self._to_its_end(run, folder)
+            await self._execute_and_report(run, folder)
         finally:
             self._executing.remove(key)
             with trio.CancelScope(shield=True):
                 await trio.to_thread.run_sync(lambda: shutil.rmtree(folder, ignore_errors=True))
             # Use a separate task, because this task is cancelled when the run ends.
-            nursery.start_soon(self._tidy_engine)
+            nursery.start_soon(self._clean_up_workspaces)
 
-    async def _to_its_end(self, run: PipelineRun, folder: Path) -> None:
+    async def _execute_and_report(self, run: PipelineRun, folder: Path) -> None:
         pipeline = self._fsm.state.pipelines.get(run.pipeline)
         if pipeline is None:
             return  # The pipeline and its runs were just deleted.
@@ -154,10 +154,10 @@ class PipelineRunner:
             await trio.to_thread.run_sync(lambda: (folder / "source").mkdir(mode=0o700, parents=True))
             await Execution(pipeline, run, self._tools, self._stacks, folder)()
         except (StepFailed, OSError) as error:
-            reason = str(error)[:_LONGEST_REASON]
+            reason = str(error)[:_MAX_REASON_LENGTH]
         except Exception as error:
-            reason = f"internal error: {type(error).__name__}: {error}"[:_LONGEST_REASON]
-            contain(f"pipeline {pipeline.name}", error)
+            reason = f"internal error: {type(error).__name__}: {error}"[:_MAX_REASON_LENGTH]
+            report_error(f"pipeline {pipeline.name}", error)
         if reason:
             log.info("pipeline_run_failed", pipeline=pipeline.name, run=run.id, reason=reason)
         now = self._fsm.state.pipeline_runs.get(run.id)

@@ -9,7 +9,7 @@ import msgspec
 import trio
 
 from runtime import oom_scores
-from runtime.pipelines.deploy_request import HIDE, READ, REASON, WAITS, DeployRequest
+from runtime.pipelines.deploy_request import MASK_PREFIX, READ_PATH_PREFIX, REASON_PREFIX, WAITING_MARKER, DeployRequest
 from runtime.pipelines.progress import Progress
 
 
@@ -82,12 +82,20 @@ async def _copy_output(
     async for piece in output:
         *whole, rest = (rest + piece).split(b"\n")
         lines = [line.decode(errors="replace") for line in whole]
-        reason = next((line.removeprefix(REASON) for line in reversed(lines) if line.startswith(REASON)), reason)
-        paths += (line.removeprefix(READ) for line in lines if line.startswith(READ))
-        progress.hide(line.removeprefix(HIDE) for line in lines if line.startswith(HIDE))
-        await progress.show([line for line in lines if not line.startswith((REASON, READ, HIDE, WAITS))])
-        if WAITS in lines:
+        reason = next(
+            (line.removeprefix(REASON_PREFIX) for line in reversed(lines) if line.startswith(REASON_PREFIX)), reason
+        )
+        paths += (line.removeprefix(READ_PATH_PREFIX) for line in lines if line.startswith(READ_PATH_PREFIX))
+        progress.hide(line.removeprefix(MASK_PREFIX) for line in lines if line.startswith(MASK_PREFIX))
+        await progress.show(
+            [
+                line
+                for line in lines
+                if not line.startswith((REASON_PREFIX, READ_PATH_PREFIX, MASK_PREFIX, WAITING_MARKER))
+            ]
+        )
+        if WAITING_MARKER in lines:
             waits()
-    if rest and not rest.startswith(HIDE.encode()):
+    if rest and not rest.startswith(MASK_PREFIX.encode()):
         await progress.line(rest.decode(errors="replace"))
-    return progress.without_hidden(reason), paths
+    return progress.mask_secrets(reason), paths

@@ -30,7 +30,7 @@ class OpenedSecrets(Struct, frozen=True):
 
 
 @asynccontextmanager
-async def opened(
+async def open_secrets(
     secrets: Sequence[StepSecret], value_of: Callable[[str], bytes], memory: MemoryFolder, name: str
 ) -> AsyncIterator[OpenedSecrets]:
     """Load a step's secrets, keeping their files in the subfolder `name` of `memory` until the context exits.
@@ -43,7 +43,9 @@ async def opened(
             values[secret.name] = value_of(secret.name)
         except LookupError as error:
             raise StepFailed(str(error)) from error
-    env = {secret.env: _text(secret.name, values[secret.name]) for secret in secrets if secret.env is not None}
+    env = {
+        secret.env: _decode_env_value(secret.name, values[secret.name]) for secret in secrets if secret.env is not None
+    }
     files = {secret.path: values[secret.name] for secret in secrets if secret.env is None}
     texts = [value.decode(errors="ignore") for value in values.values()]
     if not files:
@@ -62,7 +64,7 @@ async def opened(
             await trio.to_thread.run_sync(_remove, folder)
 
 
-def _text(name: str, value: bytes) -> str:
+def _decode_env_value(name: str, value: bytes) -> str:
     try:
         text = value.decode()
     except UnicodeDecodeError:

@@ -9,7 +9,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from consensus.commands import AnyCommand, PinHostKey
-from consensus.model.namespace import in_command
+from consensus.model.namespace import format_for_command
 from consensus.model.pipeline import Pipeline
 from consensus.model.ssh import PinnedHostKey, parse_ssh_address
 from consensus.replica.watch import Watch
@@ -94,7 +94,7 @@ def repository_of(pipeline: Pipeline, tools: Tools) -> Repository:
         except StepFailed as error:
             raise CheckoutFailed(str(error)) from error
 
-    way_out = f"`hivemind pipeline update {in_command(pipeline.name, pipeline.namespace)} --host-key KEY`"
+    way_out = f"`hivemind pipeline update {format_for_command(pipeline.name, pipeline.namespace)} --host-key KEY`"
     return open_repository(url, login, tools.urls, pipeline.host_keys, pin, way_out)
 
 

@@ -25,10 +25,10 @@ from runtime.pipelines import junit
 
 ROOT = "workspace"
 """The name of the directory that holds the repository's files, in containers and in archives."""
-PIECE_BYTES = 256 * 1024
-MOST_REPORT_BYTES = 64 * 1024 * 1024
-_TEXT_BYTES = 1024 * 1024
-_MOST_LINKS = 40
+CHUNK_BYTES = 256 * 1024
+MAX_REPORT_BYTES = 64 * 1024 * 1024
+_MAX_TEXT_BYTES = 1024 * 1024
+_MAX_SYMLINKS = 40
 
 
 class ContextInvalid(Exception):
@@ -46,7 +46,7 @@ class BuildContext(Struct, frozen=True):
     dockerfile: str
 
 
-def name_of(node_id: str, run_id: str, attempt: int) -> str:
+def volume_name(node_id: str, run_id: str, attempt: int) -> str:
     """Return the name of the volume that holds the files of one attempt of a run."""
     return f"hivemind-{node_id}-{run_id}-{attempt}"
 
@@ -149,7 +149,7 @@ def _resolve(entries: Mapping[str, tarfile.TarInfo], path: str) -> str | None:
         entry = entries.get(name)
         if entry is not None and entry.issym():
             links += 1
-            if entry.linkname.startswith("/") or links > _MOST_LINKS:
+            if entry.linkname.startswith("/") or links > _MAX_SYMLINKS:
                 return None
             name, parts = posixpath.dirname(name), [*entry.linkname.split("/"), *parts]
     return name if name in entries and (entries[name].isreg() or entries[name].islnk()) else None
@@ -157,10 +157,10 @@ def _resolve(entries: Mapping[str, tarfile.TarInfo], path: str) -> str | None:
 
 def _read(source: tarfile.TarFile, entry: tarfile.TarInfo) -> bytes:
     data = source.extractfile(entry)
-    return b"" if data is None else data.read(_TEXT_BYTES)
+    return b"" if data is None else data.read(_MAX_TEXT_BYTES)
 
 
-def reports(archive: bytes) -> Iterator[tuple[str, bytes]]:
+def iter_report_files(archive: bytes) -> Iterator[tuple[str, bytes]]:
     """Yield the name and contents of each XML file in an archive of test reports. Raises TarError."""
     with tarfile.open(fileobj=io.BytesIO(archive)) as source:
         for entry in source:
@@ -175,7 +175,7 @@ def read_reports(archive: bytes, hide: Callable[[str], str] = str) -> tuple[list
     `hide` masks secrets; see `junit.read`. Raises TarError.
     """
     counts, problems = [], []
-    for name, data in reports(archive):
+    for name, data in iter_report_files(archive):
         try:
             counts.append(junit.read(data, hide))
         except junit.ReportInvalid as error:
@@ -183,8 +183,8 @@ def read_reports(archive: bytes, hide: Callable[[str], str] = str) -> tuple[list
     return counts, problems
 
 
-async def pieces_of(path: Path) -> AsyncIterator[bytes]:
+async def read_chunks(path: Path) -> AsyncIterator[bytes]:
     """Yield the contents of a file in chunks."""
     async with await trio.open_file(path, "rb") as file:
-        while piece := await file.read(PIECE_BYTES):
+        while piece := await file.read(CHUNK_BYTES):
             yield piece

@@ -15,16 +15,16 @@ from msgspec import Struct
 from runtime.peers.nodes import Service
 from runtime.proxy import holding
 from runtime.proxy.handled_request import HandledRequest, RequestQuery
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
 
 MAX_BYTES = 32 << 20
 """The size at which the log file is rotated. Rotation discards the previously rotated file."""
 _PERIOD_S = 15.0
-_PIECE = 256 << 10
+_CHUNK_BYTES = 256 << 10
 _NO_SERVER = "<NOSRV>"
-_UNFINISHED = "C"
+_CLIENT_ABORTED = "C"
 """The first letter of HAProxy's `%ts` if the client ended the connection early."""
 
 
@@ -60,7 +60,7 @@ class AccessLog:
                 await trio.to_thread.run_sync(self.limit)
             except OSError as error:
                 log.warning("access_log_not_limited", reason=str(error))
-                note_problem("access_log_not_limited", str(error), again_s=_PERIOD_S)
+                record_problem("access_log_not_limited", str(error), again_s=_PERIOD_S)
             await trio.sleep(_PERIOD_S)
 
     def limit(self) -> None:
@@ -88,7 +88,7 @@ class AccessLog:
             if wanted not in line or status not in line:
                 continue
             try:
-                request = _request(msgspec.json.decode(line, type=_Line))
+                request = _to_handled_request(msgspec.json.decode(line, type=_Line))
             except (msgspec.DecodeError, UnicodeDecodeError):
                 continue  # The line is truncated.
             if request.ended_at_s <= query.since_s:
@@ -103,23 +103,23 @@ class AccessLog:
         for path in (self._path, self._before):
             try:
                 with path.open("rb") as file:
-                    yield from _backwards(file.fileno())
+                    yield from _read_lines_reversed(file.fileno())
             except FileNotFoundError:
                 continue
 
 
-def _backwards(file: int) -> Iterator[bytes]:
+def _read_lines_reversed(file: int) -> Iterator[bytes]:
     """Yield the lines of a file in reverse order."""
     end, rest = os.fstat(file).st_size, b""
     while end > 0:
-        start = max(0, end - _PIECE)
+        start = max(0, end - _CHUNK_BYTES)
         first, *lines = (os.pread(file, end - start, start) + rest).split(b"\n")
         yield from reversed(lines)
         end, rest = start, first
     yield rest
 
 
-def _request(line: _Line) -> HandledRequest:
+def _to_handled_request(line: _Line) -> HandledRequest:
     return HandledRequest(
         ended_at_s=round(line.at + line.total_ms / 1000, 3),
         client=line.client,
@@ -133,5 +133,5 @@ def _request(line: _Line) -> HandledRequest:
         sent_bytes=line.bytes,
         protocol=line.protocol,
         agent=line.agent,
-        complete=not line.end.startswith(_UNFINISHED),
+        complete=not line.end.startswith(_CLIENT_ABORTED),
     )

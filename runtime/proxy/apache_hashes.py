@@ -72,12 +72,12 @@ def script(users: Mapping[str, Iterable[User]]) -> str:
     The fetch returns whether a request has the basic auth credentials of one of the target's users.
     """
     tables = (
-        f"[{_text(target)}]={{{','.join(f'[{_text(user.name)}]={_text(user.hash)}' for user in own)}}}"
+        f"[{_lua_string(target)}]={{{','.join(f'[{_lua_string(user.name)}]={_lua_string(user.hash)}' for user in own)}}}"
         for target, own in users.items()
     )
     return f"local users = {{{','.join(tables)}}}\n{_SCRIPT}"
 
 
-def _text(value: str) -> str:
+def _lua_string(value: str) -> str:
     """Return `value` as a Lua string literal in which every byte is a numeric escape."""
     return '"' + "".join(f"\\{byte:03}" for byte in value.encode()) + '"'

@@ -15,15 +15,15 @@ from msgspec.structs import replace
 from consensus.log.errors import Unavailable
 from consensus.model.certificate import PemBundle
 from consensus.model.domain_settings import DomainSettings
-from consensus.queries.certificates import CertificateChoice
+from consensus.queries.certificates import CertificateIndex
 from consensus.store.state import State
 from runtime.network.nft.balance import LocalOverlay, is_in
-from runtime.network.policy_check import Clients, clients_of
+from runtime.network.policy_check import AllowedClients, find_allowed_clients
 from runtime.network.routes import Backend
-from runtime.proxy.config import Access, Config, Listening, Server, Surroundings, compile_config, list_servers
+from runtime.proxy.config import Access, Config, ListenSettings, NodeEnvironment, Server, compile_config, list_servers
 from runtime.proxy.forward_auth import name_backend
 from runtime.proxy.haproxy import max_connections, worker_user
-from runtime.proxy.htpasswd import users_of
+from runtime.proxy.htpasswd import parse_users
 from runtime.proxy.login import NO_LOGINS, Logins, collect_logins
 from runtime.proxy.login_tokens import derive_key
 from runtime.proxy.memo import Memo
@@ -53,7 +53,7 @@ class ThisNode(Struct, frozen=True, kw_only=True):
     token_key: Callable[[], bytes]
 
 
-class Assembled(Struct, frozen=True, kw_only=True):
+class AssembledConfig(Struct, frozen=True, kw_only=True):
     """The proxy's configuration with its certificates.
 
     Attributes:
@@ -84,7 +84,7 @@ def assemble(
     refused: Mapping[bytes, str],
     floating: tuple[str, ...] = (),
     memo: Memo | None = None,
-) -> Assembled:
+) -> AssembledConfig:
     """Build the proxy's configuration and collect its certificates.
 
     Args:
@@ -96,7 +96,7 @@ def assemble(
     """
     memo = memo or Memo()
     served, certificates = _certificates(state, targets, bundles, memo)
-    access = {target.name: _access(node, target) for target in targets if target.route.basic_auth is not None}
+    access = {target.name: _load_basic_auth(node, target) for target in targets if target.route.basic_auth is not None}
     tenants = dict(state.tenant_by_namespace.items())
     digests, completed = dict[str, bytes](), list[RouteTarget]()
     addresses, relayed = dict[str, dict[str, str]](), list[Backend]()
@@ -114,7 +114,7 @@ def assemble(
     logins = _find_logins(node, state, targets, settings)
     config = compile_config(
         targets,
-        listening=Listening(
+        listening=ListenSettings(
             addresses=node.addresses,
             floating=floating,
             http_port=settings.http_port if settings.http_port in opened else None,
@@ -122,7 +122,7 @@ def assemble(
             public_https_port=settings.https_port,
             trusted_proxies=tuple(map(str, settings.trusted_networks)),
         ),
-        surroundings=Surroundings(
+        surroundings=NodeEnvironment(
             folder=node.folder,
             api=node.api,
             api_socket=node.api_socket,
@@ -134,7 +134,7 @@ def assemble(
         served=served,
         access=access,
         addresses=addresses,
-        clients=_clients(state, targets),
+        clients=_find_allowed_clients(state, targets),
         logins=logins,
         memo=memo,
     )
@@ -150,7 +150,7 @@ def assemble(
     ]
     if logins.problem:
         problems += [(each.route.domain, f"login: {logins.problem}") for each in targets if each.route.login_groups]
-    return Assembled(
+    return AssembledConfig(
         config=config, certificates=certificates, relayed=relayed, problems=problems, digests=digests, logins=logins
     )
 
@@ -197,7 +197,7 @@ def _certificates(
     state: State, targets: Iterable[RouteTarget], bundles: Mapping[str, PemBundle], memo: Memo
 ) -> tuple[dict[str, str], dict[str, str]]:
     """Return the certificate file name for each target, and the contents of those files by name."""
-    choice, served, files = CertificateChoice(state.certificates), dict[str, str](), dict[str, str]()
+    choice, served, files = CertificateIndex(state.certificates), dict[str, str](), dict[str, str]()
     for target in targets:
         if target.app == API:
             key = choice.find_api_key(target.route.domain)
@@ -205,12 +205,12 @@ def _certificates(
             key = choice.find_key(target.namespace, target.route.domain, target.route.tls)
         if key is None or (bundle := bundles.get(key)) is None:
             continue
-        name, files[name] = memo.call(key, _make_file, key, bundle)
+        name, files[name] = memo.call(key, _make_certificate_file, key, bundle)
         served[target.name] = name
     return served, files
 
 
-def _make_file(key: str, bundle: PemBundle) -> tuple[str, str]:
+def _make_certificate_file(key: str, bundle: PemBundle) -> tuple[str, str]:
     """Return the name and the contents of a certificate's PEM file.
 
     Empty lines are removed, because they would terminate the HAProxy command that updates the certificate.
@@ -219,10 +219,10 @@ def _make_file(key: str, bundle: PemBundle) -> tuple[str, str]:
     return name, "\n".join(line for line in f"{bundle.chain}\n{bundle.key}".splitlines() if line) + "\n"
 
 
-def _access(node: ThisNode, target: RouteTarget) -> Access:
+def _load_basic_auth(node: ThisNode, target: RouteTarget) -> Access:
     reference = target.route.basic_auth or ""
     try:
-        return Access(users_of(node.secret(target.namespace, reference)))
+        return Access(parse_users(node.secret(target.namespace, reference)))
     except LookupError as error:
         return Access(problem=str(error.args[0] if error.args else error))
     except ValueError as error:
@@ -251,11 +251,11 @@ def _addresses(
     return addresses, relayed
 
 
-def _clients(state: State, targets: Iterable[RouteTarget]) -> dict[str, Clients]:
+def _find_allowed_clients(state: State, targets: Iterable[RouteTarget]) -> dict[str, AllowedClients]:
     if not state.network_policies:
         return {}
     return {
-        target.name: clients_of(state, [replica.backend for replica in target.replicas])
+        target.name: find_allowed_clients(state, [replica.backend for replica in target.replicas])
         for target in targets
         if target.app != API
     }

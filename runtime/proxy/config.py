@@ -21,10 +21,10 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, WILDCARD, wildcard_of
+from consensus.model.http_route import MAX_TIMEOUT_S, OFF, WILDCARD, wildcard_of
 from consensus.model.quantity import duration_s
 from consensus.model.service import Strategy
-from runtime.network.policy_check import Clients
+from runtime.network.policy_check import AllowedClients
 from runtime.proxy import (
     apache_hashes,
     body_limit,
@@ -38,12 +38,19 @@ from runtime.proxy import (
     rate_limits,
     rewrites,
 )
-from runtime.proxy.encoding import Unencodable, bare_name, literal, network, quoted, server_address
+from runtime.proxy.encoding import (
+    Unencodable,
+    bare_name,
+    encode_network,
+    quote_format_literal,
+    quote_word,
+    server_address,
+)
 from runtime.proxy.forwarded import forwarded_rules
 from runtime.proxy.htpasswd import User
 from runtime.proxy.memo import Memo
-from runtime.proxy.paths import foreign_names, guard_maps, path_rules, route_key
-from runtime.proxy.plan import API, PLAIN, Replica, RouteTarget
+from runtime.proxy.paths import guard_maps, path_rules, route_key, wildcard_exclusion_keys
+from runtime.proxy.plan import API, PLAIN_HTTP_SUFFIX, Replica, RouteTarget
 
 CHALLENGES = "/.well-known/acme-challenge/"
 ADMITTED, REFUSED = "admitted", "refused"
@@ -79,7 +86,7 @@ A large window costs no buffers in HAProxy, because unread data stays in the soc
 that data delays later requests on the connection, so the window is not made larger.
 """
 _MAX_WEIGHT = 256
-_WORDS = 50
+_MAX_VALUES_PER_LINE = 50
 """The maximum number of values on one configuration line. HAProxy accepts at most 64 words per line."""
 _BALANCE: Mapping[str, tuple[str, ...]] = {
     Strategy.LEAST_CONNECTIONS: ("balance leastconn",),
@@ -103,7 +110,7 @@ _KEEP_PROXY_CONNECTIONS = (
 Cloudflare reuses an idle connection for 900 s, and responds with 520 if it is closed during a request. HAProxy cannot
 set this timeout per client address.
 """
-_COMPRESSED = (
+_COMPRESSED_TYPES = (
     "text/html text/plain text/css text/javascript text/xml text/csv text/markdown application/javascript"
     " application/json application/xml application/rss+xml application/atom+xml application/manifest+json"
     " application/wasm image/svg+xml"
@@ -113,7 +120,7 @@ _COMPRESSED = (
 Event streams are excluded, because their clients must receive each chunk immediately.
 """
 _LEFT_OUT = "left-out"
-_ALL_CLIENTS = Clients()
+_ALL_CLIENTS = AllowedClients()
 _HOST = r"(?i)^([a-z0-9_-][a-z0-9_.-]*|\[[0-9a-f:.]+\])(:[0-9]*)?$"
 _SERVER_OPTIONS = {"http": "", "https": " ssl verify none alpn h2,http/1.1", "h2c": " proto h2"}
 _LOG = (
@@ -124,7 +131,7 @@ _LOG = (
 )
 
 
-class Listening(Struct, frozen=True, kw_only=True):
+class ListenSettings(Struct, frozen=True, kw_only=True):
     """The addresses and ports on which the proxy listens.
 
     Attributes:
@@ -143,7 +150,7 @@ class Listening(Struct, frozen=True, kw_only=True):
     trusted_proxies: tuple[str, ...] = ()
 
 
-class Surroundings(Struct, frozen=True, kw_only=True):
+class NodeEnvironment(Struct, frozen=True, kw_only=True):
     """The paths, addresses and process settings of this node that the proxy's configuration refers to.
 
     Attributes:
@@ -229,12 +236,12 @@ class Config(Struct, frozen=True, kw_only=True):
 def compile_config(
     targets: Sequence[RouteTarget],
     *,
-    listening: Listening,
-    surroundings: Surroundings,
+    listening: ListenSettings,
+    surroundings: NodeEnvironment,
     served: Mapping[str, str],
     access: Mapping[str, Access],
     addresses: Mapping[str, Mapping[str, str]],
-    clients: Mapping[str, Clients],
+    clients: Mapping[str, AllowedClients],
     logins: login.Logins = login.NO_LOGINS,
     memo: Memo | None = None,
 ) -> Config:
@@ -252,7 +259,7 @@ def compile_config(
     servers: dict[str, Mapping[str, Server]] = {}
     lists: dict[str, frozenset[str]] = {}
     tickets: dict[str, str] = {}
-    routed, left_out = _without_twins(targets, memo)
+    routed, left_out = _deduplicate_routes(targets, memo)
     apps_with_login = {target.app for target in targets if target.route.login_groups}
     targets = []
     for key, target in routed.items():
@@ -272,7 +279,7 @@ def compile_config(
                 listening.public_https_port,
                 surroundings,
             )
-            if isinstance(own, _Compiled):
+            if isinstance(own, _CompiledTarget):
                 targets.append(own.target)
                 backends += own.sections
                 servers |= own.servers
@@ -284,7 +291,7 @@ def compile_config(
         left_out.append(routed[key])
     access = {name: each for name, each in access.items() if name in servers}
     hosts, paths = _split_routes(routed)
-    plain = _maps(hosts, paths, lambda target: _plain_answer(target, served))
+    plain = _maps(hosts, paths, lambda target: _choose_http_backend(target, served))
     secure = _maps(hosts, paths, lambda target: "no-route" if target.route.tls == OFF else target.name)
     maps = {"http": plain, "https": secure}
     if listening.trusted_proxies:
@@ -320,7 +327,7 @@ def compile_config(
                 has_holds=bool(tickets),
             )
             sections.append((name, _section(f"frontend {name}", lines)))
-    sections += _own_answers(listening, surroundings)
+    sections += _builtin_backends(listening, surroundings)
     if has_logins:
         sections += [(name, _section(f"backend {name}", [table])) for name, table in login.TABLES.items()]
     return Config(
@@ -345,7 +352,7 @@ def compile_config(
     )
 
 
-class _Compiled(Struct, frozen=True):
+class _CompiledTarget(Struct, frozen=True):
     """The parts of `Config` that belong to one target."""
 
     target: RouteTarget
@@ -358,13 +365,13 @@ class _Compiled(Struct, frozen=True):
 def _compile_target(
     target: RouteTarget,
     access: Access | None,
-    clients: Clients,
+    clients: AllowedClients,
     addresses: Mapping[str, str] | None,
     verifier_addresses: Mapping[str, str] | None,
     logins: login.Logins | None,
     public_https_port: int,
-    surroundings: Surroundings,
-) -> _Compiled | str:
+    surroundings: NodeEnvironment,
+) -> _CompiledTarget | str:
     """Compile one target, or return an error message if it cannot be encoded.
 
     `logins` is None unless a route of the target's app requires a login.
@@ -375,7 +382,9 @@ def _compile_target(
             # Strip identity headers on all routes, because the app cannot tell which route a request came through.
             checks.append(login.STRIP_IDENTITY)
             if target.route.login_groups:
-                checks += login.guard(target.name, target.route, logins, surroundings.folder, public_https_port)
+                checks += login.write_login_rules(
+                    target.name, target.route, logins, surroundings.folder, public_https_port
+                )
         ticket = holding.make_ticket(target, app_has_login=logins is not None)
         sections = _sections(target, access, lists, surroundings, checks, ticket)
         lists |= login.make_lists(target.route, logins or login.NO_LOGINS)
@@ -383,10 +392,12 @@ def _compile_target(
         servers = list_servers(target, by_backend, surroundings.folder)
     except Unencodable as error:
         return str(error)
-    return _Compiled(target.omit_servers(), sections, servers, lists, {ticket: target.name} if target.may_hold else {})
+    return _CompiledTarget(
+        target.omit_servers(), sections, servers, lists, {ticket: target.name} if target.may_hold else {}
+    )
 
 
-def _without_twins(targets: Sequence[RouteTarget], memo: Memo) -> tuple[dict[str, RouteTarget], list[RouteTarget]]:
+def _deduplicate_routes(targets: Sequence[RouteTarget], memo: Memo) -> tuple[dict[str, RouteTarget], list[RouteTarget]]:
     """Deduplicate routes. Return the targets to serve, by `route_key`, and the omitted targets.
 
     If two routes have the same path in different spellings, the one with an access restriction is kept.
@@ -410,7 +421,7 @@ def _without_twins(targets: Sequence[RouteTarget], memo: Memo) -> tuple[dict[str
 
 
 def _list_guards(
-    targets: Sequence[RouteTarget], access: Mapping[str, Access], clients: Mapping[str, Clients]
+    targets: Sequence[RouteTarget], access: Mapping[str, Access], clients: Mapping[str, AllowedClients]
 ) -> Iterator[str]:
     """Yield the lines of `Config.guards`.
 
@@ -437,7 +448,7 @@ def _sections(
     target: RouteTarget,
     access: Access | None,
     lists: Iterable[str],
-    surroundings: Surroundings,
+    surroundings: NodeEnvironment,
     checks: Sequence[str],
     ticket: str,
 ) -> list[tuple[str, str]]:
@@ -446,7 +457,9 @@ def _sections(
     for field, problem in (*target.route.path_problems(), *target.route.rule_problems()):
         raise Unencodable(f"{field}: {problem}")
     if access is not None and access.users:
-        users = (f"user {quoted(user.name)} password {quoted(user.hash)}" for user in access.users if not user.by_lua)
+        users = (
+            f"user {quote_word(user.name)} password {quote_word(user.hash)}" for user in access.users if not user.by_lua
+        )
         sections.append((f"{name} users", _section(f"userlist {name}", users)))
     if target.verifier is not None:
         verifier = forward_auth.name_backend(target)
@@ -458,7 +471,7 @@ def _sections(
     rules = list(_backend(target, access, checks))
     if target.may_hold and any(rule.startswith("http-request") for rule in rules):
         rules.insert(0, holding.SKIP_IF_RESENT)
-    rules[:0] = _admission(target, ticket, lists, surroundings)
+    rules[:0] = _admission_rules(target, ticket, lists, surroundings)
     if target.app == API:
         # API URLs may contain tokens, and the API has its own audit log.
         rules += [
@@ -489,7 +502,7 @@ _LUA_SETTINGS = (".if version_atleast(3.2)", "tune.lua.bool-sample-conversion no
 """HAProxy warns at each reload unless this option is set before the scripts, which work with either value."""
 
 
-def _global(surroundings: Surroundings, scripts: Iterable[str], variables: Iterable[str]) -> str:
+def _global(surroundings: NodeEnvironment, scripts: Iterable[str], variables: Iterable[str]) -> str:
     run_as = surroundings.run_as
     loads = [f"lua-load-per-thread {surroundings.folder}/{name}" for name in scripts]
     return _section(
@@ -505,8 +518,8 @@ def _global(surroundings: Surroundings, scripts: Iterable[str], variables: Itera
             *holding.with_lua(*_LUA_SETTINGS, f"lua-load-per-thread {surroundings.folder}/{holding.FILE}"),
             *loads,
             *variables,
-            *cut_responses.if_needed(f"lua-load-per-thread {surroundings.folder}/{cut_responses.FILE}"),
-            *([] if run_as is None else [f"user {quoted(run_as[0])}", f"group {quoted(run_as[1])}"]),
+            *cut_responses.for_old_haproxy(f"lua-load-per-thread {surroundings.folder}/{cut_responses.FILE}"),
+            *([] if run_as is None else [f"user {quote_word(run_as[0])}", f"group {quote_word(run_as[1])}"]),
         ],
     ) + _section(
         "defaults",
@@ -538,8 +551,8 @@ def _global(surroundings: Surroundings, scripts: Iterable[str], variables: Itera
 def _frontend(
     name: str,
     port: int,
-    listening: Listening,
-    surroundings: Surroundings,
+    listening: ListenSettings,
+    surroundings: NodeEnvironment,
     *,
     has_paths: bool,
     has_guards: bool,
@@ -557,7 +570,7 @@ def _frontend(
         options = f" transparent{tls}" if address in listening.floating else tls
         yield f"bind [{address}]:{port} v6only{options}" if ":" in address else f"bind {address}:{port}{options}"
     yield "log stdout len 8192 format raw local0 info"
-    yield f"log-format {quoted(_LOG)}"
+    yield f"log-format {quote_word(_LOG)}"
     if has_holds:
         yield holding.TICKET_FORMAT
     # An old worker lives as long as its connections. Their clients must not stay under its outdated access restrictions
@@ -568,7 +581,7 @@ def _frontend(
     yield f"http-request return status 421 if {{ stopping }} {{ date,sub(proc.current_at) gt {OLD_GUARDS_S} }}"
     yield _COUNT_TUNNELS
     # Replicas must not parse a different domain from the request than the proxy does.
-    odd_host = f"{{ req.fhdr_cnt(host) eq 1 }} !{{ req.fhdr(host) -m reg {quoted(_HOST)} }}"
+    odd_host = f"{{ req.fhdr_cnt(host) eq 1 }} !{{ req.fhdr(host) -m reg {quote_word(_HOST)} }}"
     yield f"http-request deny deny_status 400 if {{ req.fhdr_cnt(host) gt 1 }} || {odd_host}"
     # After this upgrade, a client would send requests for any path through the tunnel.
     yield "http-request del-header Upgrade if { req.hdr(upgrade) -i -m beg h2 }"
@@ -577,13 +590,13 @@ def _frontend(
     proxies = listening.trusted_proxies
     if proxies:
         yield from _KEEP_PROXY_CONNECTIONS
-    yield from _ranges("from_proxy", proxies)
+    yield from _source_acl("from_proxy", proxies)
     yield from forwarded_rules(name, has_proxies=bool(proxies))
     yield "http-request set-var(txn.host) req.hdr(host),host_only,rtrim(.)"
     if has_logins:
-        yield from login.take_cookies()
+        yield from login.write_cookie_rules()
     if is_https:
-        yield from cut_responses.if_needed(*cut_responses.RULES)
+        yield from cut_responses.for_old_haproxy(*cut_responses.RULES)
     kinds = [(name, "")]
     if proxies and not is_https:
         # The upstream proxy has terminated TLS for some of the requests.
@@ -598,19 +611,19 @@ def _frontend(
     for backend, condition in chosen:
         # An upstream proxy may redirect the CA's ACME challenge to HTTPS.
         if proxies or not is_https:
-            challenge = f"{{ path_beg {CHALLENGES} }} !{{ {backend} -m end :{PLAIN} }}"
+            challenge = f"{{ path_beg {CHALLENGES} }} !{{ {backend} -m end :{PLAIN_HTTP_SUFFIX} }}"
             yield f"use_backend challenges if {challenge}"
         if has_twins:
-            yield durable.write_choice(backend, condition, folder)
+            yield durable.write_backend_selector(backend, condition, folder)
         yield f"use_backend %[{backend}]" + (f" if {condition}" if condition else "")
     yield "default_backend no-route"
 
 
-def _resent_frontend(surroundings: Surroundings, *, has_twins: bool) -> Iterator[str]:
+def _resent_frontend(surroundings: NodeEnvironment, *, has_twins: bool) -> Iterator[str]:
     yield from holding.write_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
     yield _COUNT_TUNNELS
     if has_twins:
-        yield durable.write_choice("var(txn.target)", "", surroundings.folder)
+        yield durable.write_backend_selector("var(txn.target)", "", surroundings.folder)
     yield "use_backend %[var(txn.target)]"
 
 
@@ -651,11 +664,11 @@ def _maps(
     def lines(keys: Mapping[str, RouteTarget]) -> str:
         return "".join([f"{key} {_LEFT_OUT if each.problem else answer(each)}\n" for key, each in keys.items()])
 
-    closed = "".join(f"{key} no-route\n" for key in foreign_names(list(paths.values())) if key not in paths)
+    closed = "".join(f"{key} no-route\n" for key in wildcard_exclusion_keys(list(paths.values())) if key not in paths)
     return _Maps(lines(hosts), lines(paths) + closed)
 
 
-def _plain_answer(target: RouteTarget, served: Mapping[str, str]) -> str:
+def _choose_http_backend(target: RouteTarget, served: Mapping[str, str]) -> str:
     """Return the name of the backend that handles plain HTTP requests for `target`."""
     route = target.route
     has_credentials = route.basic_auth is not None or route.login is not None
@@ -678,9 +691,9 @@ def _certificates(targets: Iterable[RouteTarget], served: Mapping[str, str], fol
         domains.setdefault(file, []).append(domain)
     ordered = sorted(domains.items(), key=lambda item: (not any(map(_is_address, item[1])), item))
     return "".join(
-        f"{folder}/{file} {' '.join(map(bare_name, names[first : first + _WORDS]))}\n"
+        f"{folder}/{file} {' '.join(map(bare_name, names[first : first + _MAX_VALUES_PER_LINE]))}\n"
         for file, names in ordered
-        for first in range(0, len(names), _WORDS)
+        for first in range(0, len(names), _MAX_VALUES_PER_LINE)
     )
 
 
@@ -688,14 +701,14 @@ def _is_address(domain: str) -> bool:
     return domain.replace(".", "").isdecimal()
 
 
-def _ranges(acl: str, ranges: Sequence[str]) -> Iterator[str]:
+def _source_acl(acl: str, ranges: Sequence[str]) -> Iterator[str]:
     """Yield the lines of an ACL that matches clients in `ranges`. Raises Unencodable."""
-    networks = [network(each) for each in ranges]
-    for first in range(0, len(networks), _WORDS):
-        yield f"acl {acl} src {' '.join(networks[first : first + _WORDS])}"
+    networks = [encode_network(each) for each in ranges]
+    for first in range(0, len(networks), _MAX_VALUES_PER_LINE):
+        yield f"acl {acl} src {' '.join(networks[first : first + _MAX_VALUES_PER_LINE])}"
 
 
-def _own_answers(listening: Listening, surroundings: Surroundings) -> Iterator[tuple[str, str]]:
+def _builtin_backends(listening: ListenSettings, surroundings: NodeEnvironment) -> Iterator[tuple[str, str]]:
     """Yield the built-in backends that have no replicas, such as those for ACME challenges and error pages."""
     scheme, _, place = surroundings.api.partition("://")
     api = f"server api {place}" + (" ssl verify none" if scheme == "https" else "")
@@ -708,27 +721,27 @@ def _own_answers(listening: Listening, surroundings: Surroundings) -> Iterator[t
     waits = "This domain has no certificate yet. `hivemind domain info` says why.\\n"
     yield "challenges", _section("backend challenges", ["retries 0", "timeout server 15s", _AWAIT_HALF_CLOSED, api])
     yield "to-https", _section("backend to-https", secure)
-    yield "no-certificate", _section("backend no-certificate", [_answer(503, waits)])
+    yield "no-certificate", _section("backend no-certificate", [_static_response_rule(503, waits)])
     left_out = "This address is out of service. `hivemind domain info` says why.\\n"
-    yield _LEFT_OUT, _section(f"backend {_LEFT_OUT}", [_answer(503, left_out)])
+    yield _LEFT_OUT, _section(f"backend {_LEFT_OUT}", [_static_response_rule(503, left_out)])
     table = "stick-table type string len 255 size 100k expire 1m store conn_cur"
     yield TUNNELS, _section(f"backend {TUNNELS}", [table])
     yield GUARDS, _section("backend guards", [f"acl loaded be_name -f {surroundings.folder}/{GUARDS}"])
-    yield "no-route", _section("backend no-route", [_answer(404, "No app has this address.\\n")])
+    yield "no-route", _section("backend no-route", [_static_response_rule(404, "No app has this address.\\n")])
 
 
-def _answer(status: int, text: str) -> str:
+def _static_response_rule(status: int, text: str) -> str:
     return f'http-request return status {status} content-type text/plain string "{text}"'
 
 
-def _client_lists(target: RouteTarget, clients: Clients) -> dict[str, frozenset[str]]:
+def _client_lists(target: RouteTarget, clients: AllowedClients) -> dict[str, frozenset[str]]:
     # The hash within the target's name is so short that another tenant could find a path that collides with it.
     name = hashlib.blake2s(target.name.encode(), digest_size=16).hexdigest()
     lists = {} if clients.admitted is None else {f"{name}.{ADMITTED}": clients.admitted}
     return lists | ({f"{name}.{REFUSED}": clients.refused} if clients.refused else {})
 
 
-def _policy_rules(lists: Iterable[str], surroundings: Surroundings) -> Iterator[str]:
+def _policy_rules(lists: Iterable[str], surroundings: NodeEnvironment) -> Iterator[str]:
     """Yield the rules that enforce network policies. Requests from the node itself are exempt."""
     for name in lists:
         yield f"acl this_node src 127.0.0.0/8 ::1 {surroundings.own_address}"
@@ -737,17 +750,19 @@ def _policy_rules(lists: Iterable[str], surroundings: Surroundings) -> Iterator[
         yield f"http-request deny deny_status 403 {condition}"
 
 
-def _admission(target: RouteTarget, ticket: str, lists: Iterable[str], surroundings: Surroundings) -> Iterator[str]:
+def _admission_rules(
+    target: RouteTarget, ticket: str, lists: Iterable[str], surroundings: NodeEnvironment
+) -> Iterator[str]:
     """Yield the first rules of a backend, the only ones that also apply to a request that `holding` has resent."""
     route = target.route
     if route.hsts is not None:
         header = f"Strict-Transport-Security max-age={round(duration_s(route.hsts))}"
         yield f"http-after-response set-header {header} if {{ ssl_fc }} || {{ var(txn.secure) -m bool }}"
     if route.allow_from:
-        yield from _ranges("allowed", route.allow_from)
+        yield from _source_acl("allowed", route.allow_from)
         yield "http-request deny deny_status 403 unless allowed"
     if target.may_hold:
-        yield from holding.write_wait(target, ticket, surroundings.folder)
+        yield from holding.write_hold_rules(target, ticket, surroundings.folder)
     # Policies depend on the replicas, so they are checked after the wait.
     yield from _policy_rules(lists, surroundings)
     if (surroundings.relayed or route.durable_responses) and route.redirect is None:
@@ -783,7 +798,7 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
         yield from rate_limits.write_rules(target, route.rate_limit)
     yield from checks
     if access is not None:
-        yield from _authentication(target, access)
+        yield from _basic_auth_rules(target, access)
     if route.forward_auth is not None:
         yield from forward_auth.write_rules(target, route.forward_auth)
     if route.cors is not None and not route.cors.anonymous_preflight:
@@ -797,15 +812,15 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
     redirect = route.redirection
     if redirect is not None:
         if not redirect.keep_path:
-            place = f"location {literal(redirect.to)}"
+            place = f"location {quote_format_literal(redirect.to)}"
         elif route.exact and urlsplit(redirect.to).path.strip("/"):
-            place = f"location {literal(redirect.to)}%[pathq,regsub(^[^?]*,)]"
+            place = f"location {quote_format_literal(redirect.to)}%[pathq,regsub(^[^?]*,)]"
         else:
-            place = f"prefix {literal(redirect.to.rstrip('/'))}"
+            place = f"prefix {quote_format_literal(redirect.to.rstrip('/'))}"
         yield f"http-request redirect code {redirect.status} {place}"
         return
     yield from _BALANCE.get(target.strategy, ("balance roundrobin",))
-    timeout_ms = round(min(route.timeout_s, LONGEST_TIMEOUT_S) * 1000)
+    timeout_ms = round(min(route.timeout_s, MAX_TIMEOUT_S) * 1000)
     yield f"timeout server {timeout_ms}ms"
     if route.timeout_s > TUNNEL_TIMEOUT_S:
         yield f"timeout tunnel {timeout_ms}ms"
@@ -816,12 +831,12 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
     if route.max_body_bytes is not None:
         yield from body_limit.rules(route.max_body_bytes)
     if route.compress:
-        yield from ("filter compression", "compression algo gzip", f"compression type {_COMPRESSED}")
-        yield from cut_responses.if_needed(cut_responses.BEFORE_COMPRESSION)
+        yield from ("filter compression", "compression algo gzip", f"compression type {_COMPRESSED_TYPES}")
+        yield from cut_responses.for_old_haproxy(cut_responses.BEFORE_COMPRESSION)
     if stripped:
-        yield f"http-request set-header X-Forwarded-Prefix {literal(route.stripped)}"
+        yield f"http-request set-header X-Forwarded-Prefix {quote_format_literal(route.stripped)}"
         # Other spellings of the same path have a different length.
-        yield f"http-request deny deny_status 400 unless {{ path -m beg {quoted(stripped)} }}"
+        yield f"http-request deny deny_status 400 unless {{ path -m beg {quote_word(stripped)} }}"
         yield f"http-request set-path /%[path,bytes({len(stripped)}),ltrim(/)]"
     if route.rewrites:
         yield from rewrites.write_rewrites(route.rewrites)
@@ -838,13 +853,15 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
         yield f"http-response add-header Set-Cookie '{cookie}' unless {is_known}"
 
 
-def _authentication(target: RouteTarget, access: Access) -> Iterator[str]:
+def _basic_auth_rules(target: RouteTarget, access: Access) -> Iterator[str]:
     """Yield the basic auth rules of a backend.
 
     A table caches the digests of valid credentials, so that the slow password hash is computed only once for each.
     """
     if access.problem:
-        yield _answer(503, "The users of this address cannot be read. `hivemind domain info` says why.\\n")
+        yield _static_response_rule(
+            503, "The users of this address cannot be read. `hivemind domain info` says why.\\n"
+        )
         return
     yield "stick-table type binary len 32 size 10k expire 10m store gpt0"
     yield "acl named req.hdr(authorization) -m found"
@@ -852,7 +869,7 @@ def _authentication(target: RouteTarget, access: Access) -> Iterator[str]:
     is_known = f"named {{ sc0_get_gpt0 eq 1 }} || named {{ http_auth({target.name}) }}"
     if any(user.by_lua for user in access.users):
         is_known += f" || named {{ lua.apache_login({target.name}) -m bool }}"
-    yield f"http-request auth realm {quoted(target.route.domain)} unless {is_known}"
+    yield f"http-request auth realm {quote_word(target.route.domain)} unless {is_known}"
     yield "http-request sc-set-gpt0(0) 1"
 
 
@@ -864,7 +881,7 @@ def list_servers(
     if target.may_hold:
         # This server is listed last, so it is updated after replicas are added and before any is removed.
         servers[target.name][holding.SERVER] = Server(
-            address=holding.locate_server(folder),
+            address=holding.backup_server_address(folder),
             weight=target.hold,
             options=holding.write_server_options(target.route.scheme),
             reuses_connections=False,

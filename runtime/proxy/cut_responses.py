@@ -80,6 +80,6 @@ end)
 """
 
 
-def if_needed(*lines: str) -> tuple[str, ...]:
+def for_old_haproxy(*lines: str) -> tuple[str, ...]:
     """Wrap `lines` in a condition, so that only HAProxy versions that need and can run the script read them."""
     return ".if version_before(2.7) && feature(LUA)", *lines, ".endif"

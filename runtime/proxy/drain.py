@@ -25,14 +25,14 @@ log = structlog.get_logger()
 
 FIND_BUSY = Service("proxy.busy", list[str], list[str], timeout_s=3.0)
 """Returns which of the given tasks are handling a request from the called node's proxy."""
-LONGEST_WAIT_S = 30.0
+DRAIN_TIMEOUT_S = 30.0
 """The drain timeout while other replicas serve the app, unless the app's `stop_grace_period` is longer."""
-_FORGOTTEN_WAIT_S = 10.0
+_REMOVED_TASK_TIMEOUT_S = 10.0
 """The drain timeout for a replica that the cluster removed while this daemon was not running or connected."""
 _POLL_S = 0.25
 
 
-def choose_bound_s(state: State, task_id: str) -> float:
+def choose_drain_timeout_s(state: State, task_id: str) -> float:
     """Return the drain timeout for a stopping task, or 0 if its requests are not awaited."""
     task = state.tasks.get(task_id)
     if task is None or task.run:
@@ -41,14 +41,14 @@ def choose_bound_s(state: State, task_id: str) -> float:
     if app is None:
         # A deleted app finishes its requests if another app has taken over its domain, as after a rename.
         routes = state.resolve_spec(task).routes
-        return LONGEST_WAIT_S if any(route.domain in state.apps_by_domain for route in routes) else 0.0
+        return DRAIN_TIMEOUT_S if any(route.domain in state.apps_by_domain for route in routes) else 0.0
     grace_s = app.spec.stop_grace_period_s
     if not app.spec.routes or not app.spec.drain_timeout_s:
         return grace_s if _list_held_dependents(state, task_id) else 0.0
     # Without another replica, the app may be down until this one has stopped, and a single event stream would use up
     # any timeout.
     is_replaced = any(other.id != task_id and state.takes_traffic(other) for other in state.list_app_tasks(app.name))
-    return max(grace_s, LONGEST_WAIT_S) if is_replaced else grace_s
+    return max(grace_s, DRAIN_TIMEOUT_S) if is_replaced else grace_s
 
 
 def _list_held_dependents(state: State, task_id: str) -> list[str]:
@@ -88,13 +88,13 @@ class RequestDrain:
         self._asked_at_s = -math.inf
         self._asked: frozenset[str] = frozenset()
         self._busy_by_node: dict[str, list[str]] = {}
-        nodes.serve(FIND_BUSY, self._answer)
+        nodes.serve(FIND_BUSY, self._handle_find_busy)
 
     async def wait(self, task_id: str) -> None:
         """Wait until no proxy has a request in progress for the task, or until the task's drain timeout expires."""
         # The proxy kept running without the daemon, and learns of the replica's removal no sooner than the agent.
         is_missed = task_id not in self._get_state().tasks and self._may_choose(task_id)
-        bound_s = _FORGOTTEN_WAIT_S if is_missed else choose_bound_s(self._get_state(), task_id)
+        bound_s = _REMOVED_TASK_TIMEOUT_S if is_missed else choose_drain_timeout_s(self._get_state(), task_id)
         if not bound_s:
             return
         awaited = frozenset((task_id, *_list_held_dependents(self._get_state(), task_id)))
@@ -123,11 +123,11 @@ class RequestDrain:
                 self._busy_by_node = {each: self._busy_by_node.get(each, []) for each in node_ids}
                 async with trio.open_nursery() as nursery:
                     for node_id in node_ids:
-                        nursery.start_soon(self._ask, node_id, sorted(asked))
+                        nursery.start_soon(self._poll_node, node_id, sorted(asked))
                 self._asked, self._asked_at_s = asked, trio.current_time()
             return not all(map(task_ids.isdisjoint, self._busy_by_node.values()))
 
-    async def _ask(self, node_id: str, task_ids: list[str]) -> None:
+    async def _poll_node(self, node_id: str, task_ids: list[str]) -> None:
         try:
             self._busy_by_node[node_id] = await self._nodes.call(node_id, FIND_BUSY, task_ids)
         except GatewayError as error:
@@ -135,7 +135,7 @@ class RequestDrain:
             # version.
             log.info("requests_unknown", node=node_id, reason=str(error))
 
-    async def _answer(self, task_ids: list[str]) -> list[str]:
+    async def _handle_find_busy(self, task_ids: list[str]) -> list[str]:
         try:
             return await self._find_busy(task_ids)
         except ProxyError as error:

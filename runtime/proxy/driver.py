@@ -36,9 +36,9 @@ from runtime.network.dial import Dialer
 from runtime.network.nft.balance import LocalOverlay
 from runtime.node.conditions import NodeConditions
 from runtime.proxy import holding
-from runtime.proxy.assembly import Assembled, ThisNode, assemble, assemble_servers
+from runtime.proxy.assembly import AssembledConfig, ThisNode, assemble, assemble_servers
 from runtime.proxy.config import Config
-from runtime.proxy.figures import RequestFigures
+from runtime.proxy.figures import RequestMetricsCollector
 from runtime.proxy.haproxy import ConfigRefused, Haproxy, ProxyError, find_program, worker_user, write_private
 from runtime.proxy.live import LiveServers, has_relays
 from runtime.proxy.login import NO_LOGINS
@@ -46,11 +46,11 @@ from runtime.proxy.login_streams import LoginStreams
 from runtime.proxy.memo import Memo
 from runtime.proxy.old_workers import OldWorkers
 from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetChanges, TargetTable, api_target, list_handed_over
-from runtime.proxy.ports import addresses_of, check_free, check_shareable
+from runtime.proxy.ports import check_free, check_shareable, expand_bind_address
 from runtime.proxy.refusals import choose_reasons, describe_reasons, find_refused
 from runtime.proxy.relays import Handler, Relays
 from runtime.proxy.workers import count_requests
-from runtime.supervision.containment import leave_out_failing, note_failures
+from runtime.supervision.containment import collect_failed_units, leave_out_failing
 
 log = structlog.get_logger()
 
@@ -58,9 +58,9 @@ WATCH_S = 5.0
 """Poll interval for checking that HAProxy is still running."""
 RELOAD_PAUSE_S = 1.0
 """Minimum interval between reloads. Each reload leaves old workers running until their clients finish."""
-_APPS_AT_ONCE = 50
+_MAX_APPS_INLINE = 50
 """If more apps than this have changed, their route targets are recomputed in a worker thread."""
-_DONE = ("New server registered", "IP changed", "port changed", "no need to change")
+_SUCCESS_PREFIXES = ("New server registered", "IP changed", "port changed", "no need to change")
 """Prefixes of HAProxy's responses to successful commands. An empty response also means success."""
 _MAX_MESSAGE = 1000
 _CATCH_UP_S = 1.0
@@ -76,7 +76,7 @@ class Certificates(Protocol):
     async def current(self) -> Mapping[str, PemBundle]: ...
 
 
-class _Serving(Struct, frozen=True, kw_only=True):
+class _LoadedConfig(Struct, frozen=True, kw_only=True):
     """The configuration that the running workers have loaded.
 
     Attributes:
@@ -87,23 +87,23 @@ class _Serving(Struct, frozen=True, kw_only=True):
     certificates: Mapping[str, str]
 
 
-def _files(config: Config, certificates: Mapping[str, str]) -> dict[str, str]:
+def _render_auxiliary_files(config: Config, certificates: Mapping[str, str]) -> dict[str, str]:
     """Return the contents of all auxiliary files that the configuration uses, by file name."""
     lists = {name: "".join(f"{each}\n" for each in sorted(listed)) for name, listed in config.addresses.items()}
     return {**config.files, **lists, **certificates}
 
 
 def _assemble_all(
-    targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], Assembled]
-) -> Assembled:
+    targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], AssembledConfig]
+) -> AssembledConfig:
     """Assemble the configuration for `targets`, closing all routes of any app that causes an unexpected error."""
 
-    def assemble_apps(apps: Sequence[str]) -> Assembled:
+    def assemble_apps(apps: Sequence[str]) -> AssembledConfig:
         chosen = frozenset(apps)
         return assemble_some([target for target in targets if target.app in chosen])
 
     apps = dict.fromkeys(target.app for target in targets)
-    with note_failures() as failed:
+    with collect_failed_units() as failed:
         assembled = leave_out_failing("app", apps, assemble_apps)
     if not failed:
         return assembled
@@ -117,7 +117,7 @@ class ProxyDriver:
     """Keeps this node's HAProxy in sync with the routes in the replicated state.
 
     Args:
-        bind: the address of the daemon; see `addresses_of`.
+        bind: the address of the daemon; see `expand_bind_address`.
         api, secret, token_key: as in `ThisNode`.
         to_api: passes a connection for the API's domain to the API; None if this node must not serve that domain.
         gate: handles HAProxy's requests to confirm that a write is replicated before its response is sent.
@@ -159,7 +159,7 @@ class ProxyDriver:
         """The contents of the auxiliary files that this daemon has written, by file name."""
         self._touched_apps: set[str] = set()
         self._haproxy = Haproxy(folder.path, requests)
-        self.figures = RequestFigures(self._haproxy)
+        self.figures = RequestMetricsCollector(self._haproxy)
         """Metrics of the requests to apps."""
         self._old_workers = OldWorkers(self._haproxy, folder.path)
         self._login_streams = LoginStreams(self._haproxy)
@@ -169,7 +169,7 @@ class ProxyDriver:
         self._relays = Relays(folder.path / "relays", dialer, user=(worker_user() or (None,))[0], gate=gate)
         self._node = ThisNode(
             node_id=node_id,
-            addresses=addresses_of(bind),
+            addresses=expand_bind_address(bind),
             api=api,
             api_socket=None if to_api is None else self._relays.api_path,
             folder=folder.path,
@@ -177,10 +177,10 @@ class ProxyDriver:
             secret=secret,
             token_key=token_key,
         )
-        self._serving: _Serving | None = None
+        self._serving: _LoadedConfig | None = None
         self._live = LiveServers({})
         self._refused: dict[bytes, str] = {}
-        """HAProxy's reason for each rejected target, keyed by `Assembled.digests`. A target is retried when it
+        """HAProxy's reason for each rejected target, keyed by `AssembledConfig.digests`. A target is retried when it
         changes.
         """
         self._held: frozenset[int] = frozenset()
@@ -216,7 +216,7 @@ class ProxyDriver:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._old_workers.run)
                 nursery.start_soon(self._login_streams.run)
-                await self._follow(nursery)
+                await self._sync_loop(nursery)
                 nursery.cancel_scope.cancel()
         finally:
             self._fsm.off_touch(self._touch)
@@ -250,7 +250,7 @@ class ProxyDriver:
         else:
             await self._caught_up()
 
-    async def _follow(self, nursery: trio.Nursery) -> None:
+    async def _sync_loop(self, nursery: trio.Nursery) -> None:
         while True:
             state, index, self._is_in_round = self._fsm.state, self._fsm.watch.index, True
             self._waiting = trio.CancelScope()
@@ -269,22 +269,22 @@ class ProxyDriver:
                 self._applied_index = index
             self._round_ended.set()
             self._round_ended = trio.Event()
-            self._haproxy.limit_messages()
+            self._haproxy.truncate_messages()
             self._waiting.deadline = min(self._again_at_s, trio.current_time() + WATCH_S)
             with self._waiting as wait:
                 await self._fsm.wait_for_change(**self._select_inputs(state))
             if wait.cancelled_caught and self._serving is not None:
-                await self._look_after()
+                await self._check_process()
 
     def _select_inputs(self, state: State) -> dict[str, object]:
         """Return the tables that `_find_changes` compares, by name."""
         return state.select(*_TARGET_INPUTS, *_CONFIG_INPUTS, *(_LOGIN_INPUTS if self._has_logins else ()), "secrets")
 
-    async def _look_after(self) -> None:
+    async def _check_process(self) -> None:
         """Schedule a restart if HAProxy has exited, or a reload if a newer version is installed."""
         if not await self._is_running():
             log.warning("proxy_ended")
-            self._forget()
+            self._reset()
             self._again_at_s = -math.inf
         elif self._haproxy.is_outdated():
             log.info("proxy_updated")
@@ -304,7 +304,7 @@ class ProxyDriver:
         before, self._seen = self._seen, state
         touched, self._touched_apps = self._touched_apps, set()
         apps = self._table.affected(state, touched)
-        if len(apps) <= _APPS_AT_ONCE:
+        if len(apps) <= _MAX_APPS_INLINE:
             changes = self._table.update(state, apps)
         else:
             changes = await trio.to_thread.run_sync(self._table.update, state, apps)
@@ -339,7 +339,7 @@ class ProxyDriver:
                 return False
             if self._live.needs_reload(servers):
                 return False
-            await self._command_all(self._live.changes(servers, servers), self._live.list_changed(servers))
+            await self._send_to_all_workers(self._live.changes(servers, servers), self._live.list_changed(servers))
             await self._delete_unused()
             config = replace(serving.config, servers={**known, **servers})
             await self._haproxy.save(await trio.to_thread.run_sync(lambda: config.text))
@@ -350,15 +350,15 @@ class ProxyDriver:
             return False
         self._serving = replace(serving, config=config)
         if any(config.list_replicas(name) and not serving.config.list_replicas(name) for name in servers):
-            self._note_news()
+            self._notify_route_change()
         return True
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         self._serving, self._live, self._held = None, LiveServers({}), frozenset()
         self._memo, self._written = Memo(), {}
-        self._old_workers.note_guards(frozenset())
+        self._old_workers.record_guards(frozenset())
         self._login_streams.note({}, NO_LOGINS)
-        self._note_news()
+        self._notify_route_change()
 
     @property
     def open_ports(self) -> frozenset[int]:
@@ -370,12 +370,12 @@ class ProxyDriver:
         """The configuration that the running workers have loaded; None while that is not known."""
         return None if self._serving is None else self._serving.config
 
-    async def wait_news(self, seen: int) -> None:
+    async def wait_for_route_change(self, seen: int) -> None:
         """Block until the counter `news` differs from `seen`."""
         while self.news == seen:
             await self._has_news.wait()
 
-    def _note_news(self) -> None:
+    def _notify_route_change(self) -> None:
         self.news += 1
         self._has_news.set()
         self._has_news = trio.Event()
@@ -392,7 +392,7 @@ class ProxyDriver:
         self._wants_reload = True
         self._waiting.cancel()
 
-    def may_choose(self, task_id: str) -> bool:
+    def may_route_to(self, task_id: str) -> bool:
         """Return whether this proxy may send new requests to the given replica.
 
         A proxy that an earlier daemon left running is assumed to send requests to any replica.
@@ -452,7 +452,7 @@ class ProxyDriver:
             elif self._held:
                 await self._haproxy.stop()
                 await self._relays.update((), nursery)
-                self._forget()
+                self._reset()
         except (ProxyError, OSError) as error:
             problems = {"": str(error)[:_MAX_MESSAGE]}
         if problems:
@@ -474,7 +474,7 @@ class ProxyDriver:
         floating = self._list_floating(state, opened, problems)
         bundles, overlay = await self._certificates.current(), self._overlay
 
-        def assemble_some(some: Sequence[RouteTarget]) -> Assembled:
+        def assemble_some(some: Sequence[RouteTarget]) -> AssembledConfig:
             return assemble(
                 self._node,
                 state,
@@ -510,7 +510,7 @@ class ProxyDriver:
         return ({"": "; ".join(problems)} if problems else {}) | choose_reasons(assembled.problems)
 
     async def _find_refused(
-        self, targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], Assembled]
+        self, targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], AssembledConfig]
     ) -> dict[str, str]:
         """Return HAProxy's error for each target that it rejects, by target name.
 
@@ -520,7 +520,7 @@ class ProxyDriver:
         async def check(some: Sequence[RouteTarget]) -> str:
             trial = await trio.to_thread.run_sync(assemble_some, some)
             # A running proxy reads its files only on reload, and all files are rewritten before a reload.
-            await trio.to_thread.run_sync(self._write, _files(trial.config, trial.certificates))
+            await trio.to_thread.run_sync(self._write, _render_auxiliary_files(trial.config, trial.certificates))
             try:
                 await self._haproxy.check(trial.config.text)
             except ConfigRefused as error:
@@ -545,7 +545,7 @@ class ProxyDriver:
                 opened.add(port)
         if not opened:
             await self._haproxy.stop()
-            self._forget()
+            self._reset()
             raise ProxyError("; ".join(problems))
         return frozenset(opened), problems
 
@@ -577,14 +577,14 @@ class ProxyDriver:
             targets = [name for name in self._live.present if name not in deferred]
             changed = self._live.list_changed(config.servers)
             commands = chain(self._address_changes(config), self._live.changes(config.servers, targets))
-            await self._command_all(commands, changed)
+            await self._send_to_all_workers(commands, changed)
             await self._delete_unused()
             same = (serving.config.sections, serving.config.files) == (config.sections, config.files)
             if same and not needs_reload:
-                await self._renew(serving.certificates, certificates)
+                await self._renew_certificates(serving.certificates, certificates)
                 await self._haproxy.save(config.text)
-                self._serving = _Serving(config=config, certificates=certificates)
-                self._note_news()
+                self._serving = _LoadedConfig(config=config, certificates=certificates)
+                self._notify_route_change()
                 return
             if trio.current_time() < self._reload_after_s:
                 self._again_at_s = self._reload_after_s
@@ -592,13 +592,13 @@ class ProxyDriver:
                 lists = {name: config.addresses.get(name, each) for name, each in serving.config.addresses.items()}
                 self._serving = replace(serving, config=replace(serving.config, addresses=lists))
                 return
-        await trio.to_thread.run_sync(self._write, _files(config, certificates))
+        await trio.to_thread.run_sync(self._write, _render_auxiliary_files(config, certificates))
         await self.figures.read()
         await self._haproxy.use(config.text)
         self._reload_after_s = trio.current_time() + RELOAD_PAUSE_S
-        self._serving, self._live = _Serving(config=config, certificates=certificates), LiveServers(config.servers)
-        self._old_workers.note_guards(config.guards)
-        self._note_news()
+        self._serving, self._live = _LoadedConfig(config=config, certificates=certificates), LiveServers(config.servers)
+        self._old_workers.record_guards(config.guards)
+        self._notify_route_change()
         await self._old_workers.limit()
 
     def _list_held_until_reload(self, before: Config, after: Config) -> set[str]:
@@ -631,7 +631,7 @@ class ProxyDriver:
             if path.name not in files:
                 path.unlink(missing_ok=True)
 
-    async def _command_all(self, commands: Iterable[str], changed: Sequence[str]) -> None:
+    async def _send_to_all_workers(self, commands: Iterable[str], changed: Sequence[str]) -> None:
         """Send commands to all workers, since old workers may still receive requests. Raises ProxyError.
 
         Most HAProxy versions refuse to change the servers of an old worker, so old workers are told to resend the
@@ -644,7 +644,7 @@ class ProxyDriver:
             return
         processes = await self._haproxy.processes()
         if processes is None:
-            self._forget()
+            self._reset()
             raise ProxyError("haproxy has exited")
         if not processes.workers:
             # The next update loads the configuration.
@@ -658,7 +658,7 @@ class ProxyDriver:
                 await self._haproxy.ask(f"@!{worker} add acl {self._folder.path}/{holding.OUTDATED} {target}")
         for command in commands:
             answer = await self._haproxy.ask(f"@!{newest} {command}")
-            if answer and not answer.startswith(_DONE):
+            if answer and not answer.startswith(_SUCCESS_PREFIXES):
                 # The next update loads the configuration.
                 self._serving = None
                 raise ProxyError(f"haproxy refuses `{command}`: {answer}")
@@ -671,7 +671,7 @@ class ProxyDriver:
             if (await self._haproxy.ask(f"@1 {command}")).startswith("Server deleted"):
                 del self._live.left[target][replica]
 
-    async def _renew(self, before: Mapping[str, str], certificates: Mapping[str, str]) -> None:
+    async def _renew_certificates(self, before: Mapping[str, str], certificates: Mapping[str, str]) -> None:
         """Load renewed certificates into the running worker, under their existing file names. Raises ProxyError."""
         for name, content in certificates.items():
             if before.get(name) == content:

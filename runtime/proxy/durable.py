@@ -177,7 +177,7 @@ def write_map(targets: Iterable[RouteTarget]) -> str:
     return "".join(f"{target.name} {name_backend(target)}\n" for target in targets if target.route.durable_responses)
 
 
-def write_choice(target: str, condition: str, folder: Path) -> str:
+def write_backend_selector(target: str, condition: str, folder: Path) -> str:
     """Return the frontend rule that sends writes to the target's write backend.
 
     `target` is the HAProxy expression that selects the normal backend when `condition` holds.

@@ -18,16 +18,16 @@ class Unencodable(ValueError):
     """A value cannot be safely written for HAProxy. The message says what was expected."""
 
 
-def quoted(text: str) -> str:
+def quote_word(text: str) -> str:
     """Quote `text` as one configuration word. Empty text is rejected, since it would end the argument list."""
     if not text or _CONTROL.search(text):
         raise Unencodable(f"expected a text without control characters, got {text[:100]!r}")
     return "'" + text.replace("'", "'\\''") + "'"
 
 
-def literal(text: str) -> str:
+def quote_format_literal(text: str) -> str:
     """Quote `text` as one word for a position where HAProxy expects a format string, escaping `%`."""
-    return quoted(text.replace("%", "%%"))
+    return quote_word(text.replace("%", "%%"))
 
 
 def bare_name(text: str) -> str:
@@ -44,7 +44,7 @@ def server_address(text: str) -> str:
     return text
 
 
-def network(text: str) -> str:
+def encode_network(text: str) -> str:
     """Normalize a CIDR range. IPv6 zones are rejected: Python accepts any text there, and HAProxy none."""
     try:
         if "%" not in text:

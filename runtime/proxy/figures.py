@@ -18,17 +18,17 @@ from msgspec.structs import replace
 from runtime.proxy import holding
 from runtime.proxy.durable import name_target
 from runtime.proxy.haproxy import Haproxy, ProxyError
-from runtime.proxy.plan import app_of
+from runtime.proxy.plan import parse_target_app
 
-CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
+STATUS_CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
 _BACKENDS_AND_SERVERS = 2 | 4
 """Bit mask of the object types to request from `show stat`."""
 _BACKEND = "BACKEND"
 _Key = TypeVar("_Key", str, tuple[str, str])
-_COLUMNS = ("pxname", "svname", *(f"hrsp_{name}" for name in CLASSES), "rtime", "bin", "bout")
+_COLUMNS = ("pxname", "svname", *(f"hrsp_{name}" for name in STATUS_CLASSES), "rtime", "bin", "bout")
 
 
-class Requests(Struct, frozen=True, kw_only=True):
+class RequestCounts(Struct, frozen=True, kw_only=True):
     """Metrics of the requests that this node has proxied to an app or a replica.
 
     Attributes:
@@ -37,7 +37,7 @@ class Requests(Struct, frozen=True, kw_only=True):
         received_bytes, sent_bytes: bytes received from and sent to clients.
     """
 
-    answers: tuple[int, ...] = (0,) * len(CLASSES)
+    answers: tuple[int, ...] = (0,) * len(STATUS_CLASSES)
     response_s: float = 0.0
     received_bytes: int = 0
     sent_bytes: int = 0
@@ -46,8 +46,8 @@ class Requests(Struct, frozen=True, kw_only=True):
     def count(self) -> int:
         return sum(self.answers)
 
-    def plus(self, other: Requests) -> Requests:
-        return Requests(
+    def plus(self, other: RequestCounts) -> RequestCounts:
+        return RequestCounts(
             answers=tuple(one + more for one, more in zip(self.answers, other.answers, strict=True)),
             response_s=self.response_s + other.response_s,
             received_bytes=self.received_bytes + other.received_bytes,
@@ -65,12 +65,12 @@ class Totals(Struct, frozen=True):
         routes: by target name. Both `routes` and `apps` exclude the node's own probes.
     """
 
-    apps: Mapping[tuple[str, str], Requests] = {}
-    replicas: Mapping[str, Requests] = {}
-    routes: Mapping[str, Requests] = {}
+    apps: Mapping[tuple[str, str], RequestCounts] = {}
+    replicas: Mapping[str, RequestCounts] = {}
+    routes: Mapping[str, RequestCounts] = {}
 
 
-class _Row(Struct, frozen=True):
+class _Counters(Struct, frozen=True):
     """One worker's counters for a route target or for one of its replicas.
 
     `mean_response_s` is the mean over the last 1,024 requests.
@@ -81,19 +81,19 @@ class _Row(Struct, frozen=True):
     received_bytes: int
     sent_bytes: int
 
-    def minus(self, other: _Row) -> _Row:
-        return _Row(
+    def minus(self, other: _Counters) -> _Counters:
+        return _Counters(
             tuple(own - less for own, less in zip(self.answers, other.answers, strict=True)),
             self.mean_response_s,
             self.received_bytes - other.received_bytes,
             self.sent_bytes - other.sent_bytes,
         )
 
-    def since(self, before: _Row) -> Requests:
+    def since(self, before: _Counters) -> RequestCounts:
         if self.received_bytes < before.received_bytes:
-            before = _NOTHING  # the replica was removed and added again, which reset its counters
+            before = _ZERO_COUNTERS  # the replica was removed and added again, which reset its counters
         answers = tuple(new - known for new, known in zip(self.answers, before.answers, strict=True))
-        return Requests(
+        return RequestCounts(
             answers=answers,
             response_s=self.mean_response_s * sum(answers),
             received_bytes=self.received_bytes - before.received_bytes,
@@ -101,13 +101,13 @@ class _Row(Struct, frozen=True):
         )
 
 
-_NONE = Requests()
-_NOTHING = _Row((0,) * len(CLASSES), 0.0, 0, 0)
-_Worker = Mapping[tuple[str, str], _Row]
+_NO_REQUESTS = RequestCounts()
+_ZERO_COUNTERS = _Counters((0,) * len(STATUS_CLASSES), 0.0, 0, 0)
+_WorkerCounters = Mapping[tuple[str, str], _Counters]
 """One worker's counters, keyed by target and by replica (or `_BACKEND` for the whole target)."""
 
 
-class RequestFigures:
+class RequestMetricsCollector:
     """Reads and accumulates the proxy's request counters.
 
     Attributes:
@@ -116,17 +116,17 @@ class RequestFigures:
 
     def __init__(self, haproxy: Haproxy) -> None:
         self._haproxy = haproxy
-        self._before: dict[int, _Worker] | None = None
+        self._before: dict[int, _WorkerCounters] | None = None
         self._reading = trio.Lock()
         self._read_s = -math.inf
         self._probes: dict[str, list[int]] = {}
-        """Probes not yet subtracted from the counts, by target, in the format of `Requests.answers`."""
+        """Probes not yet subtracted from the counts, by target, in the format of `RequestCounts.answers`."""
         self.totals = Totals()
 
-    def note_probe(self, target: str, status: int) -> None:
+    def record_probe(self, target: str, status: int) -> None:
         """Record that the node's own probe received `status`, so that it is not counted as a client request."""
-        if 1 <= status // 100 <= len(CLASSES):
-            self._probes.setdefault(target, [0] * len(CLASSES))[status // 100 - 1] += 1
+        if 1 <= status // 100 <= len(STATUS_CLASSES):
+            self._probes.setdefault(target, [0] * len(STATUS_CLASSES))[status // 100 - 1] += 1
 
     async def read(self, *, max_age_s: float = 0.0) -> Totals:
         """Refresh `totals`, unless they are newer than `max_age_s`, and return them.
@@ -141,7 +141,7 @@ class RequestFigures:
             try:
                 processes = await self._haproxy.processes()
                 workers = () if processes is None else processes.workers
-                answers = {worker: await self._ask(worker) for worker in workers}
+                answers = {worker: await self._read_counters(worker) for worker in workers}
             except ProxyError:
                 return self.totals
             # A worker that is about to exit may not respond. Keep its previous counts.
@@ -149,63 +149,70 @@ class RequestFigures:
             now = {worker: rows for worker, found in answers.items() if (rows := found or known.get(worker))}
             # Requests that a proxy counted before this daemon started must not appear as recent requests.
             before, self._before = self._before, now
-            self.totals = _continued(self.totals, now if before is None else before, now, self._probes)
+            self.totals = _accumulate(self.totals, now if before is None else before, now, self._probes)
             self._read_s = trio.current_time()
             # A probe that ended before this read is either included in it or lost. A later probe may appear in the next
             # read.
             self._probes = {key: counts for key, counts in self._probes.items() if any(counts) and key not in earlier}
             return self.totals
 
-    async def _ask(self, worker: int) -> _Worker | None:
+    async def _read_counters(self, worker: int) -> _WorkerCounters | None:
         answer = await self._haproxy.ask(f"@!{worker} show stat -1 {_BACKENDS_AND_SERVERS} -1")
-        return await trio.to_thread.run_sync(parsed, answer)
+        return await trio.to_thread.run_sync(parse_stats, answer)
 
 
-def _continued(
-    totals: Totals, before: Mapping[int, _Worker], now: Mapping[int, _Worker], probes: Mapping[str, list[int]]
+def _accumulate(
+    totals: Totals,
+    before: Mapping[int, _WorkerCounters],
+    now: Mapping[int, _WorkerCounters],
+    probes: Mapping[str, list[int]],
 ) -> Totals:
     """Return `totals` plus the workers' counts since `before`, minus `probes`, which are consumed."""
-    apps, replicas, routes = dict[tuple[str, str], Requests](), dict[str, Requests](), dict[str, Requests]()
+    apps, replicas, routes = (
+        dict[tuple[str, str], RequestCounts](),
+        dict[str, RequestCounts](),
+        dict[str, RequestCounts](),
+    )
     for worker, rows in now.items():
         known = before.get(worker, {})
         for key, row in rows.items():
             target, replica = key
-            if (app := app_of(target)) is None:
+            if (app := parse_target_app(target)) is None:
                 continue
-            old = known.get(key, _NOTHING)
-            new = _NONE if row == old else row.since(old)
+            old = known.get(key, _ZERO_COUNTERS)
+            new = _NO_REQUESTS if row == old else row.since(old)
             if replica != _BACKEND:
                 _add(replicas, totals.replicas, replica, new)
             else:
-                if new is not _NONE and target in probes:
-                    new = _without(new, probes[target])
+                if new is not _NO_REQUESTS and target in probes:
+                    new = _subtract_probes(new, probes[target])
                 _add(apps, totals.apps, app, new)
                 _add(routes, totals.routes, name_target(target), new)
     return Totals(apps, replicas, routes)
 
 
-def _without(requests: Requests, probes: list[int]) -> Requests:
+def _subtract_probes(requests: RequestCounts, probes: list[int]) -> RequestCounts:
     """Return `requests` minus `probes`, and reduce `probes` in place by the amounts subtracted."""
     taken = [min(pair) for pair in zip(requests.answers, probes, strict=True)]
     probes[:] = [count - less for count, less in zip(probes, taken, strict=True)]
     if sum(taken) == requests.count:
-        return _NONE
+        return _NO_REQUESTS
     answers = tuple(count - less for count, less in zip(requests.answers, taken, strict=True))
     return replace(requests, answers=answers, response_s=requests.response_s * sum(answers) / requests.count)
 
 
-def _add(found: dict[_Key, Requests], totals: Mapping[_Key, Requests], key: _Key, new: Requests) -> None:
+def _add(found: dict[_Key, RequestCounts], totals: Mapping[_Key, RequestCounts], key: _Key, new: RequestCounts) -> None:
     """Add `new` to `found[key]`, which starts from the value in `totals`."""
-    total = found.get(key) or totals.get(key, _NONE)
-    found[key] = total if new is _NONE else total.plus(new)
+    total = found.get(key) or totals.get(key, _NO_REQUESTS)
+    found[key] = total if new is _NO_REQUESTS else total.plus(new)
 
 
-def parsed(answer: str) -> _Worker | None:
+def parse_stats(answer: str) -> _WorkerCounters | None:
     """Parse the counters in a `show stat` response. Return None for other output, as after the worker exits."""
     names, *lines = answer.removeprefix("# ").splitlines() or [""]
-    rows: dict[tuple[str, str], _Row] = {}
+    rows: dict[tuple[str, str], _Counters] = {}
     # Most routes have had no request since the last reload.
-    by_texts: dict[tuple[str, ...], _Row] = {}
+    by_texts: dict[tuple[str, ...], _Counters] = {}
     try:
         places = list(map(names.split(",").index, _COLUMNS))
         pick_key, pick_texts, last = itemgetter(*places[:2]), itemgetter(*places[2:]), max(places)
@@ -215,12 +222,12 @@ def parsed(answer: str) -> _Worker | None:
             key, texts = pick_key(cells), pick_texts(cells)
             if (row := by_texts.get(texts)) is None:
                 *answers, response_ms, received, sent = [int(text or 0) for text in texts]
-                row = by_texts[texts] = _Row(tuple(answers), response_ms / 1000, received, sent)
+                row = by_texts[texts] = _Counters(tuple(answers), response_ms / 1000, received, sent)
             rows[key] = row
     except (ValueError, IndexError):
         return None
     for target, _ in [key for key in rows if key[1] == holding.SERVER]:
         # A resent request is counted again where it arrives.
-        if (resent := rows.pop((target, holding.SERVER))) != _NOTHING and (target, _BACKEND) in rows:
+        if (resent := rows.pop((target, holding.SERVER))) != _ZERO_COUNTERS and (target, _BACKEND) in rows:
             rows[target, _BACKEND] = rows[target, _BACKEND].minus(resent)
     return rows

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from consensus.model.forward_auth import FRAMING_HEADERS, OWN_HOST, ForwardAuth
 from runtime.proxy.auth_servers import Verifier
-from runtime.proxy.encoding import Unencodable, quoted
+from runtime.proxy.encoding import Unencodable, quote_word
 from runtime.proxy.plan import RouteTarget
 
 FILE = "forward_auth.lua"
@@ -23,9 +23,9 @@ FRONTEND = "verifiers"
 TIMEOUT_S = 30
 """Inactivity timeout for the authentication server. The value matches Traefik's."""
 _SOCKET = "verifiers.sock"
-_CHOICE = "x-hivemind-verifier"
+_VERIFIER_HEADER = "x-hivemind-verifier"
 """Header that the script uses to select a backend, and to distinguish the server's responses from HAProxy's."""
-CLIMBS = r"(?i)(/|%2f|%5c|\\)([.]|%2e){1,2}($|[/;\\]|%2f|%5c)"
+PATH_TRAVERSAL = r"(?i)(/|%2f|%5c|\\)([.]|%2e){1,2}($|[/;\\]|%2f|%5c)"
 _REPLY_BYTES = 56_000
 """A reply built in Lua must fit into one HAProxy buffer."""
 _LUA = """
@@ -257,7 +257,7 @@ def write_rules(target: RouteTarget, auth: ForwardAuth) -> Iterator[str]:
     if target.verifier is None:
         raise Unencodable("login.forward: its server was not looked up")
     # Reject path traversal: the server might allow `/public/../admin` under a rule for `/public`.
-    yield f"http-request deny deny_status 400 if {{ path -m reg {quoted(CLIMBS)} }} || !{{ path -m beg / }}"
+    yield f"http-request deny deny_status 400 if {{ path -m reg {quote_word(PATH_TRAVERSAL)} }} || !{{ path -m beg / }}"
     yield f"http-request lua.forward_auth {name_backend(target)}"
     text = "The login server of this address does not respond.\\n"
     is_verified = "{ var(txn.verified) -m bool }"
@@ -278,11 +278,11 @@ def write_backend() -> Iterator[str]:
 
 def write_frontend(folder: Path, user: str | None) -> Iterator[str]:
     """Yield the lines of the frontend that the script connects to. `user` is the workers' user, if any."""
-    yield f"bind unix@{folder}/{_SOCKET} mode 600" + (f" user {quoted(user)}" if user else "")
-    yield f"http-request set-var(txn.verifier) req.hdr({_CHOICE})"
-    yield f"http-request del-header {_CHOICE}"
+    yield f"bind unix@{folder}/{_SOCKET} mode 600" + (f" user {quote_word(user)}" if user else "")
+    yield f"http-request set-var(txn.verifier) req.hdr({_VERIFIER_HEADER})"
+    yield f"http-request del-header {_VERIFIER_HEADER}"
     # This rule is not applied to errors that HAProxy generates itself.
-    yield f"http-response set-header {_CHOICE} answered"
+    yield f"http-response set-header {_VERIFIER_HEADER} answered"
     yield "use_backend %[var(txn.verifier)] if { var(txn.verifier) -m beg verifier- }"
 
 
@@ -296,7 +296,7 @@ def write_script(targets: Iterable[RouteTarget], folder: Path) -> str:
     if not routes:
         return ""
     return (
-        f"local SOCKET, CHOICE = {_encode(f'unix@{folder}/{_SOCKET}')}, {_encode(_CHOICE)}\n"
+        f"local SOCKET, CHOICE = {_encode(f'unix@{folder}/{_SOCKET}')}, {_encode(_VERIFIER_HEADER)}\n"
         f"local TIMEOUT_S, REPLY_BYTES = {TIMEOUT_S}, {_REPLY_BYTES}\n"
         f"local FRAMING = {_encode_set(FRAMING_HEADERS)}\n"
         f"local ROUTES = {{\n{''.join(routes)}}}\n{_LUA}"

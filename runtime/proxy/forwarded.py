@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from runtime.proxy.encoding import quoted
+from runtime.proxy.encoding import quote_word
 
 _NAMES = (
     "x-forwarded-(for|host|method|port|prefix|proto|scheme|server|uri|tls-client-cert(-info)?)",
@@ -16,13 +16,13 @@ _NAMES = (
     "x-scheme",
     "forwarded",
 )
-_OF_PROXIES = quoted(f"(?i)^({'|'.join(_NAMES).replace('-', '[-_]')})$")
+_PROXY_HEADERS = quote_word(f"(?i)^({'|'.join(_NAMES).replace('-', '[-_]')})$")
 MAX_HOPS = 16
 """Maximum length of a chain of trusted proxies. A limit is needed because HAProxy's rules have no loops."""
-_ENDS = ("^, |, $", "")
+_TRIM_SEPARATORS = ("^, |, $", "")
 _BRACKETS = (r"\[([0-9a-fA-F:.]+)\](:[0-9]+)?", r"\1")
 _MAPPED = (r"(?i)(^|[, ])::ffff:([0-9]+\.)", r"\1\2")
-_ADDRESS = quoted(r"^(([0-9]{1,3}\.){3}[0-9]{1,3}(:[0-9]{1,5})?|[0-9a-fA-F]{0,4}:[0-9a-fA-F:.]+)$")
+_ADDRESS = quote_word(r"^(([0-9]{1,3}\.){3}[0-9]{1,3}(:[0-9]{1,5})?|[0-9a-fA-F]{0,4}:[0-9a-fA-F:.]+)$")
 
 
 def forwarded_rules(scheme: str, *, has_proxies: bool) -> Iterator[str]:
@@ -30,7 +30,7 @@ def forwarded_rules(scheme: str, *, has_proxies: bool) -> Iterator[str]:
 
     If `has_proxies` is true, clients that match the ACL `from_proxy` are trusted to set the headers.
     """
-    yield f"http-request del-header {_OF_PROXIES} -m reg" + (" unless from_proxy" if has_proxies else "")
+    yield f"http-request del-header {_PROXY_HEADERS} -m reg" + (" unless from_proxy" if has_proxies else "")
     # Use the port that the client connected to. A load balancer may forward it to another port on the node.
     given_port, names_port = "%[req.hdr(host),regsub(^.*:,)]", "{ req.hdr(host) -m reg ':[0-9]+$' }"
     usual_port = "443" if scheme == "https" else "80"
@@ -59,14 +59,16 @@ def _find_client() -> Iterator[str]:
     searching = "{ var(req.hops) -m found }"
     yield "http-request set-var(req.hops) req.fhdr(x-forwarded-for)"
     # Some proxies add a header line of their own instead of extending the list.
-    joined = _replace("req.hdrs", (r"(?i)(?:x-forwarded-for: ([^\r]*)|[^\r]*)\r\n", r"\1,"), ("[, ]+", ", "), _ENDS)
+    joined = _replace(
+        "req.hdrs", (r"(?i)(?:x-forwarded-for: ([^\r]*)|[^\r]*)\r\n", r"\1,"), ("[, ]+", ", "), _TRIM_SEPARATORS
+    )
     yield f"http-request set-var(req.hops) {joined} if {{ req.fhdr_cnt(x-forwarded-for) gt 1 }}"
     yield "http-request unset-var(req.hops) if { var(req.hops) -m len 0 }"
     yield "http-request del-header X-Forwarded-For"
     yield f"http-request add-header X-Forwarded-For '%[var(req.hops)], %[src]' if {searching}"
     yield f"http-request set-var(req.hops) {_replace('var(req.hops)', _BRACKETS, _MAPPED)} if {searching}"
     for number in range(1, MAX_HOPS + 1):
-        hop = quoted(f'var(req.hops),word(-{number},", ")')
+        hop = quote_word(f'var(req.hops),word(-{number},", ")')
         # Without the regex, HAProxy would parse the host name 10.0.0.1.example.com as an address.
         is_address = f"{{ {hop} -m reg {_ADDRESS} }} {{ {hop} -m ip 0.0.0.0/0 ::/0 }}"
         yield f"http-request unset-var(req.hops) unless {searching} from_proxy {is_address}"
@@ -74,7 +76,7 @@ def _find_client() -> Iterator[str]:
 
 
 def _replace(sample: str, *replacements: tuple[str, str]) -> str:
-    return quoted(sample + "".join(f",regsub('{pattern}','{text}',g)" for pattern, text in replacements))
+    return quote_word(sample + "".join(f",regsub('{pattern}','{text}',g)" for pattern, text in replacements))
 
 
 def _set_default(name: str, value: str, condition: str = "") -> str:

@@ -19,17 +19,17 @@ from contextlib import suppress
 import structlog
 import trio
 
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 from runtime.volumes.mirrors.barrier import NotConfirmed
 
 log = structlog.get_logger()
 
-MOST_WAITING = 1000
+MAX_WAITING = 1000
 """Maximum waiting responses per namespace. Each uses a file descriptor and some memory in the daemon."""
-_QUESTION = re.compile(rb"([!-~]+) ([0-9]+)\n")
-_QUESTION_BYTES = 512
-_QUESTION_S = 30.0
-_LOG_AGAIN_S = 1.0
+_REQUEST_LINE = re.compile(rb"([!-~]+) ([0-9]+)\n")
+_MAX_REQUEST_BYTES = 512
+_REQUEST_TIMEOUT_S = 30.0
+_LOG_INTERVAL_S = 1.0
 
 
 class ResponseGate:
@@ -45,22 +45,22 @@ class ResponseGate:
 
     async def serve(self, stream: trio.SocketStream) -> None:
         # The proxy closes the connection when its client has left.
-        with contained("durable responses"), suppress(trio.BrokenResourceError):
+        with catch_and_report("durable responses"), suppress(trio.BrokenResourceError):
             async with stream:
                 greeted_s = trio.current_time()
                 await stream.send_all(b"ready\n")
-                if question := _QUESTION.fullmatch(await _read_line(stream)):
+                if question := _REQUEST_LINE.fullmatch(await _read_line(stream)):
                     is_confirmed = await self._decide(question[1].decode(), greeted_s - int(question[2]) / 1000)
                     await stream.send_all(b"confirmed\n" if is_confirmed else b"failed\n")
 
     async def _decide(self, namespace: str, began_s: float) -> bool:
         self._waiting[namespace] += 1
         try:
-            if self._waiting[namespace] > MOST_WAITING:
-                raise NotConfirmed(f"more than {MOST_WAITING} responses are waiting")
+            if self._waiting[namespace] > MAX_WAITING:
+                raise NotConfirmed(f"more than {MAX_WAITING} responses are waiting")
             await self._wait(namespace, began_s)
         except NotConfirmed as error:
-            if trio.current_time() >= self._logged_at_s + _LOG_AGAIN_S:
+            if trio.current_time() >= self._logged_at_s + _LOG_INTERVAL_S:
                 self._logged_at_s = trio.current_time()
                 log.warning("response_not_confirmed", namespace=namespace, reason=str(error))
             return False
@@ -71,9 +71,9 @@ class ResponseGate:
 
 async def _read_line(stream: trio.SocketStream) -> bytes:
     line = b""
-    with trio.move_on_after(_QUESTION_S):
+    with trio.move_on_after(_REQUEST_TIMEOUT_S):
         async for data in stream:
             line += data
-            if b"\n" in line or len(line) > _QUESTION_BYTES:
+            if b"\n" in line or len(line) > _MAX_REQUEST_BYTES:
                 break
     return line

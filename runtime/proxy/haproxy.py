@@ -43,7 +43,7 @@ _START_TIMEOUT_S = 20.0
 _COMMAND_TIMEOUT_S = 10.0
 _POLL_S = 0.02
 _MAX_CONNECTIONS = 20_000
-_OWN_FILES = 200
+_RESERVED_FDS = 200
 """File descriptors that HAProxy needs in addition to two per connection."""
 
 
@@ -88,7 +88,7 @@ def worker_user() -> tuple[str, str] | None:
 
 def max_connections() -> int:
     """Return the connection limit for HAProxy, reduced if necessary to fit the open file limit."""
-    return min(_MAX_CONNECTIONS, (resource.getrlimit(resource.RLIMIT_NOFILE)[1] - _OWN_FILES) // 2)
+    return min(_MAX_CONNECTIONS, (resource.getrlimit(resource.RLIMIT_NOFILE)[1] - _RESERVED_FDS) // 2)
 
 
 class Haproxy:
@@ -128,7 +128,7 @@ class Haproxy:
                 except ProxyError:
                     answer = ""
                 if (master := _MASTER.search(answer)) is not None:
-                    return _processes(master, answer)
+                    return _parse_processes(master, answer)
                 if self._pid() is None:
                     return None
                 await trio.sleep(_POLL_S)
@@ -197,7 +197,7 @@ class Haproxy:
         checked = await trio.run_process(
             [find_program(), "-c", "-f", str(new)], capture_stdout=True, capture_stderr=True, check=False
         )
-        if checked.returncode == 1 and (problem := _problem(checked.stderr)):
+        if checked.returncode == 1 and (problem := _extract_alerts(checked.stderr)):
             raise ConfigRefused(problem.replace(f"{self._folder}/", ""))
         if checked.returncode:
             raise ProxyError(f"haproxy -c exited with status {checked.returncode}")
@@ -207,7 +207,7 @@ class Haproxy:
         """Write `config` to disk for the next reload. The running workers must already reflect it."""
         await trio.to_thread.run_sync(write_private, self.config_path, config)
 
-    def limit_messages(self) -> None:
+    def truncate_messages(self) -> None:
         """Truncate HAProxy's message file if it has grown too large.
 
         The file gains a line for each added or removed server, and for each request that `body_limit` aborts.
@@ -239,7 +239,7 @@ class Haproxy:
                 await trio.sleep(_POLL_S)
         # If left running, HAProxy would hold ports that the caller would attribute to another program.
         await self.stop(at_once=True)
-        raise ProxyError(_problem(self._errors.read_bytes()) or "haproxy does not start")
+        raise ProxyError(_extract_alerts(self._errors.read_bytes()) or "haproxy does not start")
 
     async def _has_serving_worker(self) -> bool:
         """Return whether a worker is ready to serve.
@@ -262,7 +262,7 @@ class Haproxy:
                     if now.workers and now.workers[0] not in before.workers:
                         return
                 await trio.sleep(_POLL_S)
-        raise ProxyError(_problem(self._errors.read_bytes()) or "haproxy could not be reloaded")
+        raise ProxyError(_extract_alerts(self._errors.read_bytes()) or "haproxy could not be reloaded")
 
     async def stop(self, *, at_once: bool = False) -> None:
         """Stop HAProxy gracefully after its current requests, or immediately if `at_once` is true."""
@@ -277,7 +277,7 @@ class Haproxy:
                     await trio.sleep(_POLL_S)
 
 
-def _processes(master: re.Match[str], answer: str) -> Processes:
+def _parse_processes(master: re.Match[str], answer: str) -> Processes:
     workers = sorted((int(reloads), -int(pid)) for pid, reloads in _WORKER.findall(answer))
     return Processes(
         master=int(master[1]),
@@ -291,16 +291,16 @@ def write_private(path: Path, text: str) -> None:
     """Atomically write `text` to a file that only the current user can read."""
     new = path.with_name(f".{path.name}")
     new.unlink(missing_ok=True)
-    with open(new, "w", encoding="utf-8", errors="surrogateescape", opener=_private) as file:
+    with open(new, "w", encoding="utf-8", errors="surrogateescape", opener=_open_private) as file:
         file.write(text)
     new.replace(path)
 
 
-def _private(path: str, flags: int) -> int:
+def _open_private(path: str, flags: int) -> int:
     return os.open(path, flags | os.O_EXCL, 0o600)
 
 
-def _problem(messages: bytes) -> str:
+def _extract_alerts(messages: bytes) -> str:
     """Return the last three alerts in HAProxy's output, without process IDs."""
     lines = messages.decode(errors="replace").splitlines()
     alerts = [re.sub(r"^\[ALERT\]\s+\(\d+\) : ", "", line).strip() for line in lines if line.startswith("[ALERT]")]

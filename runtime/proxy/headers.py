@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from consensus.model.quantity import duration_s
 from consensus.model.route_headers import Cors, RouteHeaders
-from runtime.proxy.encoding import bare_name, literal, quoted
+from runtime.proxy.encoding import bare_name, quote_format_literal, quote_word
 
 _IS_PREFLIGHT = "{ method OPTIONS } { req.fhdr(origin) -m found } { req.fhdr(access-control-request-method) -m found }"
 
@@ -18,12 +18,12 @@ def write_request_rules(headers: RouteHeaders) -> Iterator[str]:
     """Yield the rules that set or remove request headers after authentication has succeeded."""
     if headers.user:
         yield "http-request set-var(txn.basic_user) http_auth_user"
-    values = {name: value and literal(value) for name, value in headers.request.items()}
+    values = {name: value and quote_format_literal(value) for name, value in headers.request.items()}
     for name, value in (values | ({headers.user: "%[var(txn.basic_user)]"} if headers.user else {})).items():
         # CGI and WSGI read underscores in names as hyphens, so clients must not send those spellings either.
         spellings = bare_name(name).replace("_", "-").replace("-", "[-_]")
         if spellings != name or not value:
-            yield f"http-request del-header {quoted(f'(?i)^{spellings}$')} -m reg"
+            yield f"http-request del-header {quote_word(f'(?i)^{spellings}$')} -m reg"
         if value:
             yield f"http-request set-header {name} {value}"
 
@@ -44,7 +44,7 @@ def write_cors_rules(cors: Cors) -> Iterator[str]:
     if "*" in cors.origins:
         yield _set("Access-Control-Allow-Origin", "*")
     elif cors.origins:
-        yield from (f"acl cors_origin req.fhdr(origin) -m str -- {quoted(origin)}" for origin in cors.origins)
+        yield from (f"acl cors_origin req.fhdr(origin) -m str -- {quote_word(origin)}" for origin in cors.origins)
         yield "http-request set-var(txn.origin) req.fhdr(origin) if cors_origin { req.fhdr_cnt(origin) eq 1 }"
         is_allowed = "{ var(txn.origin) -m found }"
         yield f"http-after-response set-header Access-Control-Allow-Origin %[var(txn.origin)] if {is_allowed}"
@@ -62,10 +62,10 @@ def write_preflight_rule(cors: Cors) -> str:
         "Access-Control-Allow-Headers": ",".join(cors.headers),
         "Access-Control-Max-Age": "" if cors.max_age is None else str(round(duration_s(cors.max_age))),
     }
-    headers = "".join(f" hdr {name} {literal(value)}" for name, value in values.items() if value)
+    headers = "".join(f" hdr {name} {quote_format_literal(value)}" for name, value in values.items() if value)
     # HAProxy ignores the headers of a response without a body.
     return f"http-request return status 200 content-type text/plain string OK{headers} if {_IS_PREFLIGHT}"
 
 
 def _set(name: str, value: str) -> str:
-    return f"http-after-response set-header {bare_name(name)} {literal(value)}"
+    return f"http-after-response set-header {bare_name(name)} {quote_format_literal(value)}"

@@ -17,8 +17,8 @@ import hashlib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from consensus.model.http_route import LONGEST_TIMEOUT_S
-from runtime.proxy.encoding import quoted
+from consensus.model.http_route import MAX_TIMEOUT_S
+from runtime.proxy.encoding import quote_word
 from runtime.proxy.plan import Hold, RouteTarget
 
 FILE = "holding.lua"
@@ -169,14 +169,14 @@ def make_files(tickets: Mapping[str, str], folder: Path, max_connections: int) -
 
 def write_frontend(folder: Path, user: str | None) -> Iterator[str]:
     """Yield the lines that accept a resent request and set its `txn.target`. `user` is the workers' user, if any."""
-    yield f"bind {locate_server(folder)} accept-proxy mode 600" + (f" user {quoted(user)}" if user else "")
+    yield f"bind {backup_server_address(folder)} accept-proxy mode 600" + (f" user {quote_word(user)}" if user else "")
     yield TICKET_FORMAT
     yield "http-request set-var(txn.is_resent) int(1)"
     yield "http-request set-var(txn.hold_until) fc_pp_unique_id,field(2,:)"
     yield f"http-request set-var(txn.target) fc_pp_unique_id,field(1,:),map_str({folder}/{_TICKETS})"
 
 
-def locate_server(folder: Path) -> str:
+def backup_server_address(folder: Path) -> str:
     return f"unix@{folder}/{_SOCKET}"
 
 
@@ -186,7 +186,7 @@ def write_server_options(scheme: str) -> str:
     return f" backup send-proxy-v2 proxy-v2-options unique-id{protocol}"
 
 
-def write_wait(target: RouteTarget, ticket: str, folder: Path) -> Iterator[str]:
+def write_hold_rules(target: RouteTarget, ticket: str, folder: Path) -> Iterator[str]:
     """Yield the rules that hold a request. Rules before `SKIP_IF_RESENT` also run again for a resent request."""
     route = target.route
     yield f"http-request set-var(txn.ticket) str({ticket})"
@@ -197,7 +197,7 @@ def write_wait(target: RouteTarget, ticket: str, folder: Path) -> Iterator[str]:
         ".else",
         f"http-request deny deny_status 503 if {_IS_RESENT}",
     )
-    timeout_ms = round(min(route.timeout_s + route.hold_timeout_s, LONGEST_TIMEOUT_S) * 1000)
+    timeout_ms = round(min(route.timeout_s + route.hold_timeout_s, MAX_TIMEOUT_S) * 1000)
     yield f"http-request set-timeout server {timeout_ms}ms if {_MUST_RESEND}"
 
 

@@ -6,11 +6,11 @@ import re
 
 from msgspec import Struct
 
-BY_LUA = ("$apr1$", "{SHA}")
+LUA_HASH_PREFIXES = ("$apr1$", "{SHA}")
 """Prefixes of Apache-specific hashes, which are verified in Lua; see apache_hashes.py."""
-_KNOWN = (*BY_LUA, "$2a$", "$2b$", "$2y$", "$5$", "$6$", "$1$", "$y$")
-"""Prefixes of all supported hashes. HAProxy uses crypt(3) to verify any that are not in `BY_LUA`."""
-_SLOW = re.compile(r"\$2.\$(1[5-9]|[2-9][0-9])|\$[56]\$rounds=0*[1-9][0-9]{6}|\$y\$(?!j(75|85|[7-9A-C]T)\$)")
+_SUPPORTED_PREFIXES = (*LUA_HASH_PREFIXES, "$2a$", "$2b$", "$2y$", "$5$", "$6$", "$1$", "$y$")
+"""Prefixes of all supported hashes. HAProxy uses crypt(3) to verify any that are not in `LUA_HASH_PREFIXES`."""
+_SLOW_HASH = re.compile(r"\$2.\$(1[5-9]|[2-9][0-9])|\$[56]\$rounds=0*[1-9][0-9]{6}|\$y\$(?!j(75|85|[7-9A-C]T)\$)")
 """Matches hashes that take seconds to days to compute. HAProxy computes each hash at startup, and serves no domain
 meanwhile.
 """
@@ -22,13 +22,13 @@ class User(Struct, frozen=True):
 
     @property
     def by_lua(self) -> bool:
-        return self.hash.startswith(BY_LUA)
+        return self.hash.startswith(LUA_HASH_PREFIXES)
 
     def __repr__(self) -> str:
         return f"User({self.name!r}, …)"
 
 
-def users_of(content: bytes) -> tuple[User, ...]:
+def parse_users(content: bytes) -> tuple[User, ...]:
     """Parse the users in an htpasswd file.
 
     Raises ValueError with the number of the first invalid line. The error never includes the line's content.
@@ -44,9 +44,14 @@ def users_of(content: bytes) -> tuple[User, ...]:
         name, colon, hashed = line.strip().partition(":")
         if not colon or not name or not name.isprintable():
             raise ValueError(f"line {number}: expected name:hash, as htpasswd -nB writes it")
-        if not hashed.startswith(_KNOWN) or not hashed.isascii() or not hashed.isprintable() or " " in hashed:
+        if (
+            not hashed.startswith(_SUPPORTED_PREFIXES)
+            or not hashed.isascii()
+            or not hashed.isprintable()
+            or " " in hashed
+        ):
             raise ValueError(f"line {number}: expected a hash, as htpasswd -nB writes it")
-        if _SLOW.match(hashed):
+        if _SLOW_HASH.match(hashed):
             raise ValueError(f"line {number}: expected a faster hash, such as bcrypt with a cost of 14 at most")
         users.append(User(name, hashed))
     if not users:

@@ -16,7 +16,7 @@ Servers = Mapping[str, Mapping[str, Server]]
 """Servers by route target and replica."""
 
 
-def _changed(name: str, now: Server, server: Server) -> Iterator[str]:
+def _update_commands(name: str, now: Server, server: Server) -> Iterator[str]:
     """Yield the commands that update a server's address and weight. A restart may change a container's address."""
     if now.address != server.address:
         address, _, port = server.address.rpartition(":")
@@ -77,9 +77,9 @@ class LiveServers:
                 if known is not None and not _can_change(known, server):
                     continue
                 if replica in present:
-                    yield from _changed(name, present[replica], server)
+                    yield from _update_commands(name, present[replica], server)
                 elif replica in left:
-                    yield from _changed(name, left.pop(replica), server)
+                    yield from _update_commands(name, left.pop(replica), server)
                     yield f"set server {name} state ready"
                 elif replica == holding.SERVER:
                     continue  # The backup server is added and removed with its rules, by a reload.

@@ -15,7 +15,7 @@ from msgspec import Struct
 from consensus.model.http_route import HttpRoute
 from consensus.queries.second_factors import must_enrol
 from consensus.store.state import State
-from runtime.proxy.encoding import bare_name, literal, quoted
+from runtime.proxy.encoding import bare_name, quote_format_literal, quote_word
 from runtime.proxy.login_tokens import CODE_LIFETIME_S, CODE_PARAMETER, TICKET_LIFETIME_S, identify_route, make_subject
 
 SESSION_COOKIE, STATE_COOKIE = "__Host-hivemind_login", "__Host-hivemind_state"
@@ -32,7 +32,7 @@ name. Apps that trust the first two headers often trust all four.
 """
 _REVOKED = "login-revoked.list"
 _ATTRIBUTES = "Path=/; Secure; HttpOnly; SameSite=Lax"
-_LONGEST_RETURN = 4000
+_MAX_RETURN_PATH_BYTES = 4000
 """Maximum bytes of path and query to return to after login. If longer, the browser returns to the route's own path."""
 _HMAC = "hmac(sha256,proc.login_key),hex"
 
@@ -97,7 +97,7 @@ def define_key(logins: Logins) -> str:
     return f"set-var proc.login_key str({base64.b64encode(logins.key).decode()})"
 
 
-def take_cookies() -> Iterator[str]:
+def write_cookie_rules() -> Iterator[str]:
     """Yield the frontend rules that move both login cookies into variables, so that no app ever receives them."""
     for variable, name in (("login_cookie", SESSION_COOKIE), ("login_nonce", STATE_COOKIE)):
         found = f"{{ var(txn.{variable}) -m found }}"
@@ -107,11 +107,11 @@ def take_cookies() -> Iterator[str]:
         yield f"http-request del-header Cookie if {found} !{{ req.fhdr(cookie) -m len gt 0 }}"
 
 
-def guard(name: str, route: HttpRoute, logins: Logins, folder: Path, https_port: int) -> Iterator[str]:
+def write_login_rules(name: str, route: HttpRoute, logins: Logins, folder: Path, https_port: int) -> Iterator[str]:
     """Yield the rules that restrict backend `name` to members of the route's groups. Raises Unencodable."""
     if logins.problem:
         # Keep the route. If omitted, it would lose its certificate, and browsers could not display the reason.
-        yield _answer(503, "The login of this address cannot be checked. `hivemind domain info` says why.", "TRUE")
+        yield _respond(503, "The login of this address cannot be checked. `hivemind domain info` says why.", "TRUE")
         return
     yield "http-request set-var(txn.now) date"
     yield "http-request set-var(txn.login_host) var(txn.host)"
@@ -122,9 +122,9 @@ def guard(name: str, route: HttpRoute, logins: Logins, folder: Path, https_port:
             yield _set_format(variable, f"%[var(txn.login_{variable})]:{https_port}", "{ req.hdr(host) -m sub : }")
     yield from _read_session()
     yield from _check_groups(route, folder)
-    yield from _answer_code()
+    yield from _respond_to_code()
     yield from _send_to_login(route)
-    yield from _refuse_neighbours()
+    yield from _deny_cross_origin()
     yield "http-request set-header Remote-User %[var(txn.login_session),field(3,.),field(1,~),ub64dec]"
     yield "http-request set-header Remote-Groups %[var(txn.login_groups),bytes(1)]"
     yield _set_format("stream", f"%[fc_src]:%[fc_src_port]|{name}|%[var(txn.login_session)]")
@@ -174,7 +174,7 @@ def _check_groups(route: HttpRoute, folder: Path) -> Iterator[str]:
     yield "acl admitted var(txn.login_groups) -m found"
 
 
-def _answer_code() -> Iterator[str]:
+def _respond_to_code() -> Iterator[str]:
     """Yield the rules that respond to every request with a login code, so that no code reaches the app.
 
     None of the responses can start a redirect loop.
@@ -183,12 +183,12 @@ def _answer_code() -> Iterator[str]:
     yield _set("back", f'pathq,regsub("[?&]?{CODE_PARAMETER}=.*",)', "has_code { path_beg / }")
     yield _set_format("text", "session|%[var(txn.host)]|%[var(txn.login_new)]", "new_session")
     session = f"{SESSION_COOKIE}=%[var(txn.login_new)].%[var(txn.login_text),{_HMAC}]; {_ATTRIBUTES}"
-    yield _redirect(back, "new_session admitted", session, f"{STATE_COOKIE}=; Max-Age=0; {_ATTRIBUTES}")
-    yield _answer(403, "You are in no group that has access to this address.", "new_session")
+    yield _write_redirect_rule(back, "new_session admitted", session, f"{STATE_COOKIE}=; Max-Age=0; {_ATTRIBUTES}")
+    yield _respond(403, "You are in no group that has access to this address.", "new_session")
     # Another tab has completed its login, or has replaced the state cookie.
-    yield _redirect(back, "has_code admitted || valid_code { var(txn.login_nonce) -m found }")
+    yield _write_redirect_rule(back, "has_code admitted || valid_code { var(txn.login_nonce) -m found }")
     late = "This login has expired, or was started in another browser. Allow cookies, and open the app again."
-    yield _answer(400, late, "has_code")
+    yield _respond(400, late, "has_code")
 
 
 def _send_to_login(route: HttpRoute) -> Iterator[str]:
@@ -198,24 +198,24 @@ def _send_to_login(route: HttpRoute) -> Iterator[str]:
     """
     is_page = "{ method GET } { path_beg / } { req.fhdr(accept) -m sub text/html } !{ req.hdr(upgrade) -m found }"
     yield _set("page", "bool(true)", f"!admitted {is_page}")
-    yield _answer(
+    yield _respond(
         401, "This address needs a login. Open it in a browser.", "!admitted !{ var(txn.login_page) -m found }"
     )
     # HAProxy's random numbers could be predicted.
     yield _set("nonce", f"uuid,{_HMAC}", "!admitted !{ var(txn.login_nonce) -m reg '^[0-9A-F]{64}$' }")
     start = "https://%[var(txn.login_host)]"
     yield _set_format("url", f"{start}%[pathq]", "!admitted")
-    too_long = f"!admitted {{ pathq -m len gt {_LONGEST_RETURN} }}"
-    yield f"http-request set-var-fmt(txn.login_url) {quoted(start)}{literal(route.path)} if {too_long}"
+    too_long = f"!admitted {{ pathq -m len gt {_MAX_RETURN_PATH_BYTES} }}"
+    yield f"http-request set-var-fmt(txn.login_url) {quote_word(start)}{quote_format_literal(route.path)} if {too_long}"
     state, url = "%[var(txn.login_nonce),sha2(256),hex]", "%[var(txn.login_url),ub64enc]"
     yield _set_format("ticket", f"%[date({TICKET_LIFETIME_S})].{state}.{identify_route(route)}.{url}", "!admitted")
     yield _set_format("text", "ticket||%[var(txn.login_ticket)]", "!admitted")
     ticket = f"%[var(txn.login_ticket)].%[var(txn.login_text),{_HMAC}]"
     cookie = f"{STATE_COOKIE}=%[var(txn.login_nonce)]; Max-Age={TICKET_LIFETIME_S}; {_ATTRIBUTES}"
-    yield _redirect(f"https://%[var(txn.login_dashboard)]/enter?ticket={ticket}", "!admitted", cookie)
+    yield _write_redirect_rule(f"https://%[var(txn.login_dashboard)]/enter?ticket={ticket}", "!admitted", cookie)
 
 
-def _refuse_neighbours() -> Iterator[str]:
+def _deny_cross_origin() -> Iterator[str]:
     """Yield CSRF rules that deny writes and WebSockets initiated by pages on other domains.
 
     Browsers also send the session cookie with requests from sibling domains.
@@ -223,22 +223,24 @@ def _refuse_neighbours() -> Iterator[str]:
     writes = "!{ method GET HEAD OPTIONS } { req.hdr(sec-fetch-site) -m str same-site cross-site }"
     is_own = "{ req.fhdr(origin),regsub(^https://,),host_only,rtrim(.),strcmp(txn.host) eq 0 }"
     connects = f"{{ req.hdr(upgrade) -m found }} {{ req.hdr(origin) -m found }} !{is_own}"
-    yield _answer(403, "Pages of other domains cannot use this login.", f"{writes} || {connects}")
+    yield _respond(403, "Pages of other domains cannot use this login.", f"{writes} || {connects}")
 
 
 def _set(variable: str, expression: str, condition: str) -> str:
-    return f"http-request set-var(txn.login_{variable}) {quoted(expression)} if {condition}"
+    return f"http-request set-var(txn.login_{variable}) {quote_word(expression)} if {condition}"
 
 
 def _set_format(variable: str, text: str, condition: str = "") -> str:
-    return f"http-request set-var-fmt(txn.login_{variable}) {quoted(text)}" + (f" if {condition}" if condition else "")
+    return f"http-request set-var-fmt(txn.login_{variable}) {quote_word(text)}" + (
+        f" if {condition}" if condition else ""
+    )
 
 
-def _answer(status: int, text: str, condition: str, headers: str = "") -> str:
+def _respond(status: int, text: str, condition: str, headers: str = "") -> str:
     body = f'content-type text/plain string "{text}\\n"'
     return f"http-request return status {status} {body} hdr Cache-Control no-store{headers} if {condition}"
 
 
-def _redirect(location: str, condition: str, *cookies: str) -> str:
-    headers = "".join(f" hdr Set-Cookie {quoted(cookie)}" for cookie in cookies)
-    return _answer(302, "Found", condition, f" hdr Location {quoted(location)}{headers}")
+def _write_redirect_rule(location: str, condition: str, *cookies: str) -> str:
+    headers = "".join(f" hdr Set-Cookie {quote_word(cookie)}" for cookie in cookies)
+    return _respond(302, "Found", condition, f" hdr Location {quote_word(location)}{headers}")

@@ -20,13 +20,13 @@ from runtime.proxy.login import NO_LOGINS, STREAMS, Logins
 
 log = structlog.get_logger()
 
-LOOK_S = 10.0
+POLL_S = 10.0
 _ENTRY = re.compile(r"key=([^|\s]+)\|([^|\s]+)\|(\S+) use=[1-9]")
 _STREAM = re.compile(r"^(0x[0-9a-f]+): proto=\S+ src=(\S+) fe=\S+ be=(\S+)", re.MULTILINE)
 
 
 class LoginStreams:
-    """Checks the open requests of all workers every `LOOK_S` seconds, while any route requires a login."""
+    """Checks the open requests of all workers every `POLL_S` seconds, while any route requires a login."""
 
     def __init__(self, haproxy: Haproxy) -> None:
         self._haproxy = haproxy
@@ -46,15 +46,15 @@ class LoginStreams:
             if not self._routes:
                 self._needed = trio.Event()
                 await self._needed.wait()
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
             try:
                 processes = await self._haproxy.processes()
                 for worker in () if processes is None else processes.workers:
-                    await self._cut(worker)
+                    await self._close_revoked(worker)
             except ProxyError as error:
                 log.warning("proxy_silent", reason=str(error))
 
-    async def _cut(self, worker: int) -> None:
+    async def _close_revoked(self, worker: int) -> None:
         table, now_s = await self._haproxy.ask(f"@!{worker} show table {STREAMS}"), time.time()
         ended = {
             (client, target)

@@ -21,14 +21,14 @@ from consensus.model.domain_health import DomainHealth, DomainReport, Trouble
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.http_route import OFF, WILDCARD
 from consensus.model.setting import section_of
-from consensus.queries.domain_health import find_project, is_expected_to_answer, map_running_deployments, may_be_blamed
+from consensus.queries.domain_health import find_project, is_expected_to_respond, map_running_deployments, may_be_blamed
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.proxy.config import Config
 from runtime.proxy.driver import ProxyDriver
-from runtime.proxy.figures import Requests
+from runtime.proxy.figures import RequestCounts
 from runtime.proxy.holding import PROBE_AGENT
 from runtime.proxy.plan import API, RouteTarget
 from runtime.proxy.prober import Prober, Request
@@ -37,13 +37,13 @@ from runtime.waiting import wait_first
 
 PROBES_PER_BUCKET = 15
 """How many healthy routes are probed at the end of each time bucket, least recently probed first."""
-QUICK_S = 1.0
-_MOST_QUICK = 20
+FAST_POLL_S = 1.0
+_MAX_FAST_PROBES = 20
 """Maximum probes per second for routes that are new or being deployed."""
-_FIRST_S = 60.0
+_NEW_ROUTE_WINDOW_S = 60.0
 """How long a new route is probed every second while it is not yet working."""
-_MOST_REPORTS = 500
-_NO_REQUESTS = Requests()
+_MAX_REPORTS = 500
+_NO_REQUESTS = RequestCounts()
 _UNREPORTED = DomainHealth(domain="")
 
 
@@ -52,7 +52,7 @@ def _find_bucket_end_s() -> float:
 
     The metrics history reads the counters at the same moments.
     """
-    return trio.current_time() + QUICK_S + -(clock.now_s() + QUICK_S) % BUCKET_S
+    return trio.current_time() + FAST_POLL_S + -(clock.now_s() + FAST_POLL_S) % BUCKET_S
 
 
 class _Route:
@@ -64,7 +64,7 @@ class _Route:
         deployments: as in `Trouble`.
     """
 
-    def __init__(self, target: RouteTarget, row: DomainHealth | None, node_id: str, counted: Requests) -> None:
+    def __init__(self, target: RouteTarget, row: DomainHealth | None, node_id: str, counted: RequestCounts) -> None:
         own = (each for each in (row.troubles if row else ()) if each.node_id == node_id and each.is_lasting)
         known = next((each for each in own if (each.app, each.path) == (target.app, target.route.path)), None)
         self.target = target
@@ -128,49 +128,49 @@ class DomainObserver:
                 ends_bucket = began_s >= bucket_ends_s
                 if ends_bucket:
                     bucket_ends_s = _find_bucket_end_s()
-                is_urgent = await self._look(nursery, ends_bucket=ends_bucket)
-                await trio.sleep_until(min(began_s + QUICK_S, bucket_ends_s))
+                is_urgent = await self._poll(nursery, ends_bucket=ends_bucket)
+                await trio.sleep_until(min(began_s + FAST_POLL_S, bucket_ends_s))
                 if not is_urgent and not any(each.is_suspect for each in self._routes.values()):
-                    await self._rest(news, changing, bucket_ends_s)
+                    await self._wait_for_change(news, changing, bucket_ends_s)
 
-    async def _rest(self, news: int, changing_apps: object, until_s: float) -> None:
+    async def _wait_for_change(self, news: int, changing_apps: object, until_s: float) -> None:
         """Wait until `until_s`, or until the proxy's routes or the deployments change.
 
         A node without domains waits only for a change in the proxy, with no timeout.
         """
-        of_proxy = partial(self._proxy.wait_news, news)
+        of_proxy = partial(self._proxy.wait_for_route_change, news)
         if not self._routes and not self._fsm.state.domain_health:
             await of_proxy()
             return
         with trio.move_on_at(until_s):
             await wait_first(of_proxy, partial(self._fsm.wait_for_change, changing_apps=changing_apps))
 
-    async def _look(self, nursery: trio.Nursery, *, ends_bucket: bool) -> bool:
+    async def _poll(self, nursery: trio.Nursery, *, ends_bucket: bool) -> bool:
         """Count responses and start any due probes. Return whether to poll again in one second."""
         config = self._proxy.config
         if config is not None or not self._proxy.open_ports:
-            self._follow(() if config is None else config.targets)
+            self._sync_routes(() if config is None else config.targets)
         self._news.set()
         if config is None:
             return False
         state, now_s = self._fsm.state, trio.current_time()
         self._deployments = map_running_deployments(state)
-        routes = [route for route in self._routes.values() if self._update_judged(state, config, route)]
+        routes = [route for route in self._routes.values() if self._update_monitored(state, config, route)]
         deployed = [route for route in routes if self._list_deployments(state, route)] if self._deployments else []
-        new = [route for route in routes if not route.answers and now_s < route.judged_s + _FIRST_S]
+        new = [route for route in routes if not route.answers and now_s < route.judged_s + _NEW_ROUTE_WINDOW_S]
         if ends_bucket or deployed:
             await self._count(ends_bucket=ends_bucket)
         due = [route for route in routes if route.probed_s == -math.inf]
-        due += sorted((*deployed, *new), key=lambda route: route.probed_s)[:_MOST_QUICK]
+        due += sorted((*deployed, *new), key=lambda route: route.probed_s)[:_MAX_FAST_PROBES]
         due += [route for route in routes if route.is_suspect and now_s - route.probed_s >= RECHECK_S]
         if ends_bucket:
             due += [route for route in routes if route.watch.verdict is not None or route.refusals]
             due += sorted(routes, key=lambda route: route.probed_s)[:PROBES_PER_BUCKET]
         if requests := list(self._begin_probes(config, due)):
-            nursery.start_soon(self._prober.probe, requests, self._note_probe)
+            nursery.start_soon(self._prober.probe, requests, self._on_probe_result)
         return bool(deployed or new)
 
-    def _follow(self, targets: Sequence[RouteTarget]) -> None:
+    def _sync_routes(self, targets: Sequence[RouteTarget]) -> None:
         if targets is self._targets:
             return
         before, rows, totals = self._routes, self._fsm.state.domain_health, self._proxy.figures.totals.routes
@@ -184,13 +184,13 @@ class DomainObserver:
                 route.probed_s = -math.inf
             route.target, self._routes[target.name] = target, route
 
-    def _update_judged(self, state: State, config: Config, route: _Route) -> bool:
+    def _update_monitored(self, state: State, config: Config, route: _Route) -> bool:
         """Update and return whether the route's errors count. They do not while its first or next replica starts."""
         target, was_judged = route.target, route.is_judged
         app = state.apps.get(target.app)
         if target.app == API or target.route.redirect is not None:
             route.is_judged = not target.page.maintenance
-        elif app is None or target.page.maintenance or not is_expected_to_answer(state, app, target.route.domain):
+        elif app is None or target.page.maintenance or not is_expected_to_respond(state, app, target.route.domain):
             route.is_judged = False
             route.watch.reset()
         else:
@@ -205,12 +205,14 @@ class DomainObserver:
         return () if app is None or not self._deployments else self._deployments.get(find_project(app), ())
 
     async def _count(self, *, ends_bucket: bool) -> None:
-        totals = (await self._proxy.figures.read(max_age_s=QUICK_S / 2)).routes
+        totals = (await self._proxy.figures.read(max_age_s=FAST_POLL_S / 2)).routes
         for name, route in self._routes.items():
             before, route.counted = route.counted, totals.get(name, _NO_REQUESTS)
             if route.is_judged:
                 responses, errors = route.counted.count - before.count, route.counted.answers[-1] - before.answers[-1]
-                self._note(route, partial(route.watch.note_visitors, responses, errors, ends_bucket=ends_bucket))
+                self._record_evidence(
+                    route, partial(route.watch.record_responses, responses, errors, ends_bucket=ends_bucket)
+                )
 
     def _begin_probes(self, config: Config, routes: Sequence[_Route]) -> Iterator[Request]:
         settings = section_of(self._fsm.state.settings, DomainSettings)
@@ -231,9 +233,9 @@ class DomainObserver:
                     is_quiet=route.watch.verdict is None,
                 )
 
-    def _note_probe(self, request: Request, probe: Probe | None) -> None:
+    def _on_probe_result(self, request: Request, probe: Probe | None) -> None:
         if probe is not None:
-            self._proxy.figures.note_probe(request.target, probe.status)
+            self._proxy.figures.record_probe(request.target, probe.status)
         if (route := self._routes.get(request.target)) is None:
             return
         route.is_probing, route.refusals = False, route.refusals + 1 if probe is None else 0
@@ -243,9 +245,9 @@ class DomainObserver:
         if route.target.route.scheme == "h2c" and not route.target.route.probe and probe.status == 502:
             probe = Probe(200, probe.began_s, probe.ended_s)
         if route.is_judged:
-            self._note(route, partial(route.watch.note_probe, probe))
+            self._record_evidence(route, partial(route.watch.record_probe, probe))
 
-    def _note(self, route: _Route, add_evidence: Callable[[], None]) -> None:
+    def _record_evidence(self, route: _Route, add_evidence: Callable[[], None]) -> None:
         """Add evidence to the route's watch, and record which deployments were running when a failure began."""
         before = route.watch.verdict, route.answers
         has_worked = route.watch.has_worked
@@ -262,10 +264,10 @@ class DomainObserver:
         while True:
             await self._news.wait()
             self._news = trio.Event()
-            while reports := tuple(islice(self._list_differences(), _MOST_REPORTS)):
+            while reports := tuple(islice(self._list_differences(), _MAX_REPORTS)):
                 if not (await try_command(self._proposer, ReportDomains(self._node_id, reports))).is_accepted:
                     break
-                await trio.sleep(QUICK_S / 4)
+                await trio.sleep(FAST_POLL_S / 4)
 
     def _list_differences(self) -> Iterator[DomainReport]:
         if self._proxy.config is None and self._proxy.open_ports:

@@ -20,13 +20,13 @@ import trio
 from runtime.proxy.config import OLD_GUARDS_S
 from runtime.proxy.haproxy import Haproxy, ProxyError
 from runtime.proxy.workers import count_streams, list_streams, read_guards
-from runtime.supervision.problems import end_problem, note_problem
+from runtime.supervision.problems import end_problem, record_problem
 
 log = structlog.get_logger()
 
 MAX_OLD_WORKERS = 64
 """Limited because each old worker keeps a copy of its configuration in memory."""
-LOOK_S = 60.0
+POLL_S = 60.0
 """How often the workers' access rules are compared with the current rules."""
 
 
@@ -53,7 +53,7 @@ class OldWorkers:
         self._outdated_at_s: dict[tuple[int, str], float] = {}
         """When each (worker, target) pair was first found to be outdated."""
 
-    def note_guards(self, guards: Set[str]) -> None:
+    def record_guards(self, guards: Set[str]) -> None:
         """Record `Config.guards` of the most recently loaded configuration; empty if HAProxy was told to stop."""
         self._guards = guards
 
@@ -76,16 +76,16 @@ class OldWorkers:
     async def run(self) -> None:
         """Run until cancelled."""
         while True:
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_S)
             try:
-                await self._cut_outdated()
+                await self._close_outdated()
             except ProxyError as error:
                 log.warning("proxy_silent", reason=str(error))
-                note_problem("proxy_silent", str(error), again_s=LOOK_S)
+                record_problem("proxy_silent", str(error), again_s=POLL_S)
             else:
                 end_problem("proxy_silent")
 
-    async def _cut_outdated(self) -> None:
+    async def _close_outdated(self) -> None:
         if self._guards is None or (processes := await self._haproxy.processes()) is None:
             return
         now_s, found = trio.current_time(), dict[tuple[int, str], float]()
@@ -96,7 +96,7 @@ class OldWorkers:
             for target in outdated.intersection(streams.values()):
                 since_s = found[worker, target] = self._outdated_at_s.get((worker, target), now_s)
                 # The change may be up to one poll interval older, and the next poll would be too late.
-                if now_s - since_s + 2 * LOOK_S >= OLD_GUARDS_S:
+                if now_s - since_s + 2 * POLL_S >= OLD_GUARDS_S:
                     own = [stream for stream, each in streams.items() if each == target]
                     log.info("proxy_connections_cut", count=len(own), reason=f"{target} is gone or has another guard")
                     # Old workers refuse commands about whole servers.

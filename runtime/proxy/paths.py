@@ -21,35 +21,35 @@ from pathlib import Path
 from urllib.parse import unquote_to_bytes
 
 from consensus.model.http_route import HttpRoute, wildcard_of
-from runtime.proxy.encoding import bare_name, path_key, quoted
+from runtime.proxy.encoding import bare_name, path_key, quote_word
 from runtime.proxy.plan import RouteTarget
 
 _OPEN = "open"
-_REFUSE = "!"
+_REFUSE_PREFIX = "!"
 """Prefix for the map values of guarded routes whose alternative spellings are rejected instead of routed."""
 _NOT_FOUND = "!{ var(txn.target) -m found }"
 _WATCHED = "{ var(txn.watched) -m found }"
 _REFUSAL = "http-request deny deny_status 400 if"
-_LONGEST = 2100
+_MAX_KEY_PATH_BYTES = 2100
 """Maximum number of path bytes in a map key."""
-_LONGEST_REQUESTED = 16384
+_MAX_REQUEST_PATH_BYTES = 16384
 """Maximum request path length in bytes. `_DECODE` may triple it, and HAProxy silently truncates at the buffer size."""
 _DECODINGS = 3
 _DECODE = 'regsub("%(?![0-9a-f]{2})",%25,gi),url_dec'
 """URL-decodes a path, leaving any `%` that starts no valid escape unchanged. `url_dec` alone would fail on it."""
 _AMBIGUOUS = r"(?i)%00|%u[0-9a-f]{4}|%c[01]%[89ab]|^/[/\\]|/[^/;]*+;[^/]*?(%2f|%5c|\\)"
 """Matches NUL, alternative encodings of ASCII, a prefix that URL parsers read as a host, or a slash in a parameter."""
-_CLIMBS = r"/[.][.]? *([/?#]|$)"
+_DOT_SEGMENTS = r"/[.][.]? *([/?#]|$)"
 _FOLDS = ((r"\x5c", "/"), (r";[^/]*", ""), (r"[\x01-\x1f\x7f]", ""))
 _LAST_FOLDS = ((r"[?#].*", ""), (r"(?<![. ])[. ]++(?=/|$)", ""), (r"/+", "/"), (r"(?<=.)/$", ""), (r"\x20", "+"))
 
 
 def route_key(route: HttpRoute) -> str:
     """Return the route's map key, which is a prefix of the lookup keys of its requests."""
-    return path_key(route.domain, _read(route.path), exact=route.exact)
+    return path_key(route.domain, _normalize_path(route.path), exact=route.exact)
 
 
-def _read(path: str) -> bytes:
+def _normalize_path(path: str) -> bytes:
     return re.sub(b"/+", b"/", unquote_to_bytes(path))
 
 
@@ -78,8 +78,8 @@ def guard_maps(targets: Sequence[RouteTarget]) -> dict[str, str]:
     for target in targets:
         route, own = target.route, guards.get(target.route.domain, {})
         key, folded_key = route_key(route), _folded_key(route.domain, route.path, exact=route.exact)
-        around = [own[each] for each in _prefixes(folded_key) if each in own] if own else []
-        values = [_REFUSE * (i > 0) + route_key(each.route) for i, each in enumerate(around)]
+        around = [own[each] for each in _list_prefix_keys(folded_key) if each in own] if own else []
+        values = [_REFUSE_PREFIX * (i > 0) + route_key(each.route) for i, each in enumerate(around)]
         covers[key] = values[-1] if values else _OPEN
         if folded_key in own:
             folded[folded_key] = values[-1]
@@ -88,8 +88,8 @@ def guard_maps(targets: Sequence[RouteTarget]) -> dict[str, str]:
             strict[path_key(route.domain, kept, exact=route.exact)] = key if route.is_guarded else _OPEN
     for target in targets:
         for key in _stripped_keys(target, list(guards.get(target.route.domain, {}).values())):
-            folded.setdefault(key, _REFUSE)
-    for key in foreign_names(targets):
+            folded.setdefault(key, _REFUSE_PREFIX)
+    for key in wildcard_exclusion_keys(targets):
         covers.setdefault(key, _OPEN)
     maps = {
         "guarded.hosts": {bare_name(domain).removeprefix("*"): "1" for domain in guards},
@@ -101,7 +101,7 @@ def guard_maps(targets: Sequence[RouteTarget]) -> dict[str, str]:
     return {name: "".join(f"{key} {value}\n" for key, value in each.items()) for name, each in maps.items()}
 
 
-def _prefixes(key: str) -> list[str]:
+def _list_prefix_keys(key: str) -> list[str]:
     """Return all keys that match the requests of `key`, from the shortest prefix to `key` itself."""
     start = key.index("/") + 1
     ends = [i + 2 for i in range(start, len(key), 2) if key[i : i + 2] == "2F"]
@@ -127,7 +127,7 @@ def _stripped_keys(target: RouteTarget, guards: Sequence[RouteTarget]) -> Iterat
             yield _folded_key(route.domain, path, exact=other.exact)
 
 
-def foreign_names(targets: Sequence[RouteTarget]) -> list[str]:
+def wildcard_exclusion_keys(targets: Sequence[RouteTarget]) -> list[str]:
     """Return the keys of domains whose unmatched paths must not fall through to another tenant's wildcard."""
     tenants = {target.route.domain: target.tenant for target in targets}
     names = (name for name, tenant in tenants.items() if tenants.get(wildcard_of(name), tenant) != tenant)
@@ -140,7 +140,7 @@ def path_rules(maps: Sequence[tuple[str, str]], folder: Path, *, has_guards: boo
     `maps` holds pairs of a map file and the condition under which it applies.
     """
     yield f"{_REFUSAL} {_NOT_FOUND} {{ var(txn.host) -m sub / }}"
-    yield f"http-request return status 414 if {_NOT_FOUND} {{ path -m len gt {_LONGEST_REQUESTED} }}"
+    yield f"http-request return status 414 if {_NOT_FOUND} {{ path -m len gt {_MAX_REQUEST_PATH_BYTES} }}"
     yield _set("path", f"path,{_DECODE},regsub(/+,/,g)", _NOT_FOUND)
     yield f"{_REFUSAL} {_NOT_FOUND} {{ var(txn.path) -m reg '/[.][.]?(/|$)' }}"
     yield from _set_keys("key", "var(txn.path)", _NOT_FOUND)
@@ -163,19 +163,19 @@ def _guard_rules(folder: Path) -> Iterator[str]:
     yield _set("watched", f"var(txn.host),{hosts}", _NOT_FOUND)
     yield _set("watched", f"var(txn.host),regsub(^[^.]*,),{hosts}", _NOT_FOUND, no_own_route)
     # Some servers read `admin/x` as `/admin/x`, and some read `//x/admin` as `/admin` on host `x`.
-    usual = quoted(r"(?i)^(/|[*]$|https?://[^/?#\\]+(/|$))")
+    usual = quote_word(r"(?i)^(/|[*]$|https?://[^/?#\\]+(/|$))")
     yield f"{_REFUSAL} {_WATCHED} !{{ url -m reg {usual} }}"
     yield f"{_REFUSAL} {_WATCHED} {{ path -m sub '\\' }}"
     yield f"http-request set-path /%[path,ltrim(/)] if {_WATCHED} {{ path -m beg // }}"
     yield _set("folded", "path", _WATCHED)
-    ambiguous = f"{_REFUSAL} {_WATCHED} {{ var(txn.folded) -m reg {quoted(_AMBIGUOUS)} }}"
+    ambiguous = f"{_REFUSAL} {_WATCHED} {{ var(txn.folded) -m reg {quote_word(_AMBIGUOUS)} }}"
     for _ in range(_DECODINGS):
         yield ambiguous
         yield _set("folded", f"var(txn.folded),{_DECODE}", _WATCHED, "{ var(txn.folded) -m sub % }")
     yield _set("folded", f"var(txn.folded),{_substitutions(_FOLDS[-1:])}", _WATCHED)
     yield ambiguous
     yield _set("folded", f"var(txn.folded),{_substitutions(_FOLDS[:-1])}", _WATCHED)
-    yield f"{_REFUSAL} {_WATCHED} {{ var(txn.folded) -m reg {quoted(f'(?i)%[0-9a-f]{{2}}|{_CLIMBS}')} }}"
+    yield f"{_REFUSAL} {_WATCHED} {{ var(txn.folded) -m reg {quote_word(f'(?i)%[0-9a-f]{{2}}|{_DOT_SEGMENTS}')} }}"
     yield from _set_keys("folded", f"var(txn.folded),{_substitutions(_LAST_FOLDS)},lower", _WATCHED)
     yield from _set_keys("strict", f"path,regsub(%2f,%252F,gi),{_DECODE}", _WATCHED)
     yield from look_up("guard", "folded", "folded.paths", _WATCHED)
@@ -186,7 +186,7 @@ def _guard_rules(folder: Path) -> Iterator[str]:
     yield f"{_REFUSAL} {{ var(txn.strictly) -m found }} {leaves}"
     avoids = "{ var(txn.guard) -m found } !{ var(txn.guard),strcmp(txn.cover) eq 0 }"
     # If two guarded routes could match, passing only one of them is not enough.
-    yield f"{_REFUSAL} {avoids} {{ var(txn.guard) -m beg {quoted(_REFUSE)} }}"
+    yield f"{_REFUSAL} {avoids} {{ var(txn.guard) -m beg {quote_word(_REFUSE_PREFIX)} }}"
     yield f"{_REFUSAL} {avoids} {{ var(txn.cover) -m sub / }}"
     yield _set("key", "var(txn.guard)", avoids)
 
@@ -197,10 +197,10 @@ def _substitutions(folds: Sequence[tuple[str, str]]) -> str:
 
 def _set_keys(variable: str, path: str, condition: str) -> Iterator[str]:
     """Yield rules that set `variable` to the request's `path_key`, and `variable`_any to its wildcard's key."""
-    yield _set("hex", f"{path},bytes(0,{_LONGEST}),hex", condition)
+    yield _set("hex", f"{path},bytes(0,{_MAX_KEY_PATH_BYTES}),hex", condition)
     yield _set(variable, "var(txn.host),concat(/,txn.hex,2F.)", condition)
     yield _set(f"{variable}_any", f"var(txn.{variable}),regsub(^[^./]*,)", condition)
 
 
 def _set(variable: str, expression: str, *conditions: str) -> str:
-    return f"http-request set-var(txn.{variable}) {quoted(expression)} if {' '.join(filter(None, conditions))}"
+    return f"http-request set-var(txn.{variable}) {quote_word(expression)} if {' '.join(filter(None, conditions))}"

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.domain_page import DomainPage
-from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, HttpRoute
+from consensus.model.http_route import MAX_TIMEOUT_S, OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.service import Service, Strategy
 from consensus.queries.interruptions import (
@@ -26,16 +26,16 @@ from consensus.queries.interruptions import (
 from consensus.queries.restores import is_closed
 from consensus.queries.volume_groups import list_group_tasks
 from consensus.store.state import State
-from runtime.network.route_table import has_other_holders, list_deployed_apps
+from runtime.network.route_table import have_serving_nodes_changed, list_deployed_apps
 from runtime.network.routes import Backend, backend_of
 from runtime.network.weights import weights_of
 from runtime.proxy.auth_servers import Verifier, find_verifier
-from runtime.supervision.containment import Units
+from runtime.supervision.containment import UnitErrorBoundary
 
 API = ""
 """The `app` value of the target that routes to this node's API."""
 UNEXPECTED = "an unexpected error; see the node's log"
-PLAIN = "plain"
+PLAIN_HTTP_SUFFIX = "plain"
 """Name suffix of backends whose domains have no certificate."""
 _DEFAULT_PAGE = DomainPage()
 
@@ -93,12 +93,14 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def name(self) -> str:
-        """The target's name in the proxy's configuration, metrics and log. `app_of` extracts the app from it."""
+        """The target's name in the proxy's configuration, metrics and log. `parse_target_app` extracts the app from
+        it.
+        """
         if self.app == API:
             return "api"
         key = hashlib.blake2s(repr(self.route.key).encode(), digest_size=4).hexdigest()
         name = f"{self.namespace}:{short(self.app)}:{key}"
-        return f"{name}:{PLAIN}" if self.route.tls == OFF else name
+        return f"{name}:{PLAIN_HTTP_SUFFIX}" if self.route.tls == OFF else name
 
 
 def list_handed_over(before: Collection[str], after: Collection[str]) -> set[str]:
@@ -112,7 +114,7 @@ def list_handed_over(before: Collection[str], after: Collection[str]) -> set[str
     return {name for name in before if name not in after and drop_app(name) in routes}
 
 
-def app_of(target: str) -> tuple[str, str] | None:
+def parse_target_app(target: str) -> tuple[str, str] | None:
     """Extract the namespace and unqualified app name from a target name; None for the proxy's own backends."""
     parts = target.split(":")
     return (parts[0], parts[1]) if len(parts) > 2 else None
@@ -126,7 +128,7 @@ def api_target(domain: str, *, is_served: bool) -> RouteTarget:
     return RouteTarget(
         app=API,
         namespace=DEFAULT,
-        route=HttpRoute(domain=domain, timeout=f"{LONGEST_TIMEOUT_S}s"),
+        route=HttpRoute(domain=domain, timeout=f"{MAX_TIMEOUT_S}s"),
         strategy="",
         replicas=(),
         problem="" if is_served else "this node requires client certificates (`tls_client_ca`)",
@@ -144,7 +146,7 @@ def app_targets(state: State, app: App, before: Sequence[RouteTarget] = ()) -> t
     for route in app.spec.routes:
         replicas = []
         for task, weight in zip(tasks, weights, strict=True):
-            port = _port(state.resolve_spec(task), app.spec, route)
+            port = _find_container_port(state.resolve_spec(task), app.spec, route)
             backend = None if port is None else backend_of(task, port)
             if backend is not None:
                 replicas.append(Replica(backend, weight))
@@ -159,7 +161,7 @@ def app_targets(state: State, app: App, before: Sequence[RouteTarget] = ()) -> t
                 verifier=None if auth is None else find_verifier(state, route, auth.server, tasks),
                 page=DomainPage(html=page.html, maintenance=True) if is_closed(state, app.spec) else page,
                 hold=hold,
-                is_single=app.spec.most_replicas <= 1 and not app.spec.is_global,
+                is_single=app.spec.max_replicas <= 1 and not app.spec.is_global,
             )
         )
     return tuple(targets)
@@ -192,7 +194,7 @@ def _closed_targets(app: App) -> tuple[RouteTarget, ...]:
     )
 
 
-def _port(spec: AppSpec, newest: AppSpec, route: HttpRoute) -> int | None:
+def _find_container_port(spec: AppSpec, newest: AppSpec, route: HttpRoute) -> int | None:
     """Return the container port that serves `route` on replicas that run `spec`.
 
     `spec` may be older than the route, and may number its ports differently.
@@ -217,7 +219,7 @@ def _strategy(service: Service | None) -> str:
     return Strategy.ROUND_ROBIN if service is None else service.load_balancing_strategy
 
 
-def _asks_any(targets: Iterable[RouteTarget], apps: Set[str]) -> bool:
+def _affects_verifiers(targets: Iterable[RouteTarget], apps: Set[str]) -> bool:
     """Return whether a change to the replicas of `apps` may affect a verifier of `targets`."""
     verifiers = (target.verifier for target in targets if target.verifier is not None)
     return bool(apps) and any(each.problem or not each.apps.isdisjoint(apps) for each in verifiers)
@@ -254,7 +256,7 @@ class TargetTable:
         self._verified: set[str] = set()
         """The apps with a target that has a verifier."""
         self._holding: set[str] = set()
-        self._apps = Units("app")
+        self._apps = UnitErrorBoundary("app")
 
     @property
     def targets(self) -> tuple[RouteTarget, ...]:
@@ -267,7 +269,7 @@ class TargetTable:
         """
         before, self._state = self._state, state
         apps = {*touched_apps, *self._apps.failed}
-        if has_other_holders(before, state):
+        if have_serving_nodes_changed(before, state):
             apps |= self._by_app.keys()
         # Strategy and weights follow from an app's service and deployment.
         services = state.services.diff(before.services)
@@ -282,7 +284,7 @@ class TargetTable:
         tables = ("apps", "services", "network_policies", "tenants")
         if any(getattr(before, table) is not getattr(state, table) for table in tables):
             return apps | self._verified
-        return apps | {name for name in self._verified if _asks_any(self._by_app[name], apps)}
+        return apps | {name for name in self._verified if _affects_verifiers(self._by_app[name], apps)}
 
     def update(self, state: State, apps: Iterable[str]) -> TargetChanges:
         """Recompute the targets of `apps`, and return the changes."""

@@ -12,7 +12,7 @@ _ALL = ("0.0.0.0", "::")
 _IPV6_ADDRESSES = Path("/proc/net/if_inet6")
 
 
-def addresses_of(bind: str) -> tuple[str, ...]:
+def expand_bind_address(bind: str) -> tuple[str, ...]:
     """Expand `bind` to listen addresses. ``0.0.0.0`` and ``::`` both mean all IPv4 and IPv6 addresses."""
     if bind not in _ALL:
         return (bind,)

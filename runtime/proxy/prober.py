@@ -21,10 +21,10 @@ from runtime.proxy.route_watch import Probe
 
 TIMEOUT_S = 10.0
 """Probe timeout. It is shorter than a metrics bucket, so a hanging route is still probed at the end of each bucket."""
-_LANES = 32
-_NEXT_LANE_S = 0.1
-_BODY_S = 0.05
-_BODY_BYTES = 256 << 10
+_MAX_CONNECTIONS = 32
+_NEXT_CONNECTION_DELAY_S = 0.1
+_BODY_TIMEOUT_S = 0.05
+_MAX_BODY_BYTES = 256 << 10
 """Larger or slower bodies are abandoned, and the next probe opens a new connection."""
 
 
@@ -42,7 +42,7 @@ class Request(Struct, frozen=True, kw_only=True):
     is_quiet: bool
 
 
-Note = Callable[[Request, Probe | None], None]
+ProbeCallback = Callable[[Request, Probe | None], None]
 """Callback for a probe's result, which is None if the proxy itself did not accept the request."""
 
 
@@ -55,22 +55,22 @@ class Prober:
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
 
-    async def probe(self, requests: Sequence[Request], note: Note) -> None:
+    async def probe(self, requests: Sequence[Request], note: ProbeCallback) -> None:
         """Send all requests sequentially, opening additional connections if some are slow."""
         waiting = deque(requests)
         async with trio.open_nursery() as nursery:
-            for _ in range(_LANES):
+            for _ in range(_MAX_CONNECTIONS):
                 left = len(waiting)
                 nursery.start_soon(self._drain, waiting, note)
                 while waiting:
-                    await trio.sleep(_NEXT_LANE_S)
+                    await trio.sleep(_NEXT_CONNECTION_DELAY_S)
                     if len(waiting) == left:
                         break
                     left = len(waiting)
                 if not waiting:
                     break
 
-    async def _drain(self, waiting: deque[Request], note: Note) -> None:
+    async def _drain(self, waiting: deque[Request], note: ProbeCallback) -> None:
         streams: dict[int, trio.abc.Stream] = {}
         try:
             while waiting:
@@ -140,8 +140,8 @@ async def _read_event(stream: trio.abc.ReceiveStream, parser: h11.Connection) ->
 
 async def _skip_body(stream: trio.abc.ReceiveStream, parser: h11.Connection) -> bool:
     """Discard the response body. Return whether it ended, so that the connection can be reused."""
-    left = _BODY_BYTES
-    with trio.move_on_after(_BODY_S):
+    left = _MAX_BODY_BYTES
+    with trio.move_on_after(_BODY_TIMEOUT_S):
         while left > 0 and isinstance(event := await _read_event(stream, parser), h11.Data):
             left -= len(event.data)
     return parser.their_state is h11.DONE

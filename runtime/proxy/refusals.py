@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 from runtime.proxy.plan import RouteTarget
 
-_LONGEST_REASON = 300
-_WITH_REASONS = 4000
-_LONGEST_REPORT = 16_000
-"""Limits in characters. Once the report exceeds `_WITH_REASONS`, further domains get only a generic reason."""
+_MAX_REASON_CHARS = 300
+_MAX_DETAILED_CHARS = 4000
+_MAX_REPORT_CHARS = 16_000
+"""Limits in characters. Once the report exceeds `_MAX_DETAILED_CHARS`, further domains get only a generic reason."""
 
 
 async def find_refused(
@@ -37,9 +37,11 @@ def choose_reasons(problems: Iterable[tuple[str, str]]) -> dict[str, str]:
     for domain, whole in problems:
         if domain not in reasons:
             # Older nodes split the message at semicolons.
-            reason = whole.replace("; ", ", ")[:_LONGEST_REASON] if length < _WITH_REASONS else "a route is closed"
+            reason = (
+                whole.replace("; ", ", ")[:_MAX_REASON_CHARS] if length < _MAX_DETAILED_CHARS else "a route is closed"
+            )
             length += len(f"{domain}: {reason}")
-            if length > _LONGEST_REPORT:
+            if length > _MAX_REPORT_CHARS:
                 break
             reasons[domain] = reason
     return reasons

@@ -15,8 +15,8 @@ import trio
 from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.pump import SocketBytes, pump
 from runtime.network.routes import Backend
-from runtime.supervision.containment import contained
-from runtime.supervision.problems import note_problem
+from runtime.supervision.containment import catch_and_report
+from runtime.supervision.problems import record_problem
 from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
@@ -24,7 +24,7 @@ log = structlog.get_logger()
 Handler = Callable[[trio.SocketStream], Awaitable[None]]
 """A function that handles an accepted connection."""
 _BACKLOG = 512
-_ACCEPT_PAUSE_S = 0.1
+_ACCEPT_RETRY_S = 0.1
 
 
 class Relays:
@@ -89,21 +89,21 @@ class Relays:
     async def _listen(self, path: Path) -> trio.SocketListener:
         listening = trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_STREAM)
         try:
-            self._make_room(path)
+            self._prepare_path(path)
             await listening.bind(str(path))
-            self._give(path)
+            self._chown(path)
             listening.listen(_BACKLOG)
         except BaseException:
             listening.close()
             raise
         return trio.SocketListener(listening)
 
-    def _make_room(self, path: Path) -> None:
+    def _prepare_path(self, path: Path) -> None:
         self._folder.mkdir(mode=0o700, exist_ok=True)
-        self._give(self._folder)
+        self._chown(self._folder)
         path.unlink(missing_ok=True)
 
-    def _give(self, path: Path) -> None:
+    def _chown(self, path: Path) -> None:
         if self._user is not None:
             os.chown(path, pwd.getpwnam(self._user).pw_uid, -1)
 
@@ -113,13 +113,13 @@ class Relays:
                 stream = await listener.accept()
             except OSError as error:
                 log.warning("relay_accept_failed", socket=listener.socket.getsockname(), reason=str(error))
-                note_problem("relay_accept_failed", str(error))
-                await trio.sleep(_ACCEPT_PAUSE_S)
+                record_problem("relay_accept_failed", str(error))
+                await trio.sleep(_ACCEPT_RETRY_S)
                 continue
             nursery.start_soon(handler, stream)
 
     async def _connect(self, backend: Backend, stream: trio.SocketStream) -> None:
-        with contained(f"container {backend.task_id}"):
+        with catch_and_report(f"container {backend.task_id}"):
             async with stream:
                 await self._relay(stream, backend)
 

@@ -13,10 +13,10 @@ from collections.abc import Iterator, Sequence
 from urllib.parse import quote, unquote
 
 from consensus.model.route_patterns import GROUP_REFERENCE, PATTERN_TOKEN, PathRewrite, PatternRedirect
-from runtime.proxy.encoding import quoted
-from runtime.proxy.forward_auth import CLIMBS
+from runtime.proxy.encoding import quote_word
+from runtime.proxy.forward_auth import PATH_TRAVERSAL
 
-_LONGEST = 8192
+_MAX_SUBJECT_BYTES = 8192
 """Maximum bytes of text to match against a pattern. HAProxy silently truncates a replacement that exceeds its
 buffer.
 """
@@ -26,18 +26,20 @@ _DECODE_UNRESERVED = 'regsub("%(?!2[de]|3[0-9]|[46][1-9a-f]|[57][0-9a]|5f|7e)",%
 _ESCAPE = re.compile("%[0-9A-Fa-f]{2}")
 _NOT_AFTER_MATCH = r"(?:(?!\A)|^)"
 """Excludes an empty match right after another match, as Go does. `(.*)` would otherwise be replaced twice."""
-_REFUSE_CLIMBING = f"http-request deny deny_status 400 if {{ path -m reg {quoted(CLIMBS)} }} || !{{ path -m beg / }}"
+_DENY_TRAVERSAL = (
+    f"http-request deny deny_status 400 if {{ path -m reg {quote_word(PATH_TRAVERSAL)} }} || !{{ path -m beg / }}"
+)
 
 
 def write_normalisation(route_path: str) -> Iterator[str]:
     """Yield the rules that decode unreserved characters and merge slashes. They must precede the other rules."""
-    yield f"http-request return status 414 if {{ path -m len gt {_LONGEST} }}"
-    yield _REFUSE_CLIMBING
+    yield f"http-request return status 414 if {{ path -m len gt {_MAX_SUBJECT_BYTES} }}"
+    yield _DENY_TRAVERSAL
     yield _set("subject", f"path,{_DECODE_UNRESERVED},regsub(/+,/,g)")
     yield "http-request set-path %[var(txn.subject)]"
     if prefix := route_path.rstrip("/"):
         # The route `/a` also gets `/a%2Fx`, which a pattern for `/a/` would miss, and a server may read as `/a/x`.
-        yield f"http-request deny deny_status 400 unless {{ path -m reg {quoted(_match_prefix(prefix))} }}"
+        yield f"http-request deny deny_status 400 unless {{ path -m reg {quote_word(_match_prefix(prefix))} }}"
 
 
 def normalise(path: str) -> str:
@@ -73,8 +75,8 @@ def write_rewrites(rewrites: Sequence[PathRewrite]) -> Iterator[str]:
         yield _set("subject", "path")
         yield from _substitute(rewrite.pattern, rewrite.to)
         yield "http-request set-path /%[var(txn.replaced),ltrim(/)]"
-    yield f"http-request return status 414 if {{ path -m len gt {2 * _LONGEST} }}"
-    yield _REFUSE_CLIMBING
+    yield f"http-request return status 414 if {{ path -m len gt {2 * _MAX_SUBJECT_BYTES} }}"
+    yield _DENY_TRAVERSAL
     yield "http-request del-header X-Replaced-Path"
     is_same = "{ path,strcmp(txn.original_path) eq 0 }"
     yield f"http-request set-header X-Replaced-Path %[var(txn.original_path)] unless {is_same}"
@@ -82,13 +84,13 @@ def write_rewrites(rewrites: Sequence[PathRewrite]) -> Iterator[str]:
 
 def _substitute(pattern: str, to: str) -> Iterator[str]:
     """Yield the rules that set `txn.replaced` to `txn.subject` with all matches replaced."""
-    is_bounded = f"{{ var(txn.subject) -m len le {_LONGEST} }} {{ var(txn.subject) -m reg {quoted(_bound(pattern))} }}"
+    is_bounded = f"{{ var(txn.subject) -m len le {_MAX_SUBJECT_BYTES} }} {{ var(txn.subject) -m reg {quote_word(_step_limit_pattern(pattern))} }}"
     yield f"http-request return status 414 unless {is_bounded}"
     replacement = GROUP_REFERENCE.sub(lambda group: f"\\{group[1] or group[2]}", to)
     yield _set("replaced", f"var(txn.subject),regsub('(?:{pattern}){_NOT_AFTER_MATCH}','{replacement}',g)")
 
 
-def _bound(pattern: str) -> str:
+def _step_limit_pattern(pattern: str) -> str:
     """Return a regex that matches a text only if `pattern` can be fully evaluated on it within `_MAX_STEPS`.
 
     HAProxy treats an aborted search as no match, and one route's pattern must not stall the proxy for all other routes.
@@ -102,4 +104,4 @@ def _bound(pattern: str) -> str:
 
 
 def _set(variable: str, expression: str) -> str:
-    return f"http-request set-var(txn.{variable}) {quoted(expression)}"
+    return f"http-request set-var(txn.{variable}) {quote_word(expression)}"

@@ -13,16 +13,16 @@ from msgspec import Struct
 
 BUCKET_S = 15.0
 """The interval over which responses to visitors are aggregated. The usage history shares the same counter reads."""
-LASTING_S = 28.0
+PERSISTENT_AFTER_S = 28.0
 """How long probes must fail before the failure counts as persistent."""
 RECHECK_S = 4.0
 """Probe interval from a route's first failure until the failure counts as persistent."""
 SLOW_S = 5.0
 _BUCKETS = 3
 _BAD_SHARE, _GOOD_SHARE = 0.2, 0.1
-_FEWEST_ERRORS = 8
+_MIN_ERRORS = 8
 """Minimum errors across all buckets, so that a crawler that hits a broken link on a quiet site raises no alert."""
-_FEWEST_SUSPECT_ERRORS = 3
+_MIN_SUSPECT_ERRORS = 3
 _NOT_IMPLEMENTED = 501
 """This status means that the app is working but does not implement GET."""
 
@@ -77,17 +77,17 @@ class RouteWatch:
         self.verdict = self._of_probes = self._of_visitors = self._failing_since_s = None
         self._buckets.clear()
 
-    def note_probe(self, probe: Probe) -> None:
+    def record_probe(self, probe: Probe) -> None:
         if not (probe.is_error or probe.is_slow):
             self.has_worked, self._failing_since_s, self._of_probes = True, None, None
         elif self._of_probes is None or not self._of_probes.is_lasting:
             if self._failing_since_s is None:
                 self._failing_since_s = probe.began_s
-            is_lasting = probe.ended_s - self._failing_since_s >= LASTING_S
+            is_lasting = probe.ended_s - self._failing_since_s >= PERSISTENT_AFTER_S
             self._of_probes = Verdict(_describe_probe(probe), probe.is_slow, is_lasting)
-        self._conclude()
+        self._update_verdict()
 
-    def note_visitors(self, responses: int, errors: int, *, ends_bucket: bool) -> None:
+    def record_responses(self, responses: int, errors: int, *, ends_bucket: bool) -> None:
         """Record the responses to visitors since the last call, of which `errors` had a 5xx status."""
         if not (responses or self._of_visitors or self._open[0] or self._buckets):
             return
@@ -96,23 +96,23 @@ class RouteWatch:
         if ends_bucket:
             self._buckets.append(self._open)
             self._open = 0, 0
-        self._of_visitors = self._judge_visitors()
+        self._of_visitors = self._evaluate_responses()
         if not any(count for count, _ in self._buckets):
             self._buckets.clear()
-        self._conclude()
+        self._update_verdict()
 
-    def _judge_visitors(self) -> Verdict | None:
+    def _evaluate_responses(self) -> Verdict | None:
         buckets, known = list(self._buckets), self._of_visitors
         if known is not None and known.is_lasting:
             responses, errors = _add_up(buckets[-1:])
             return known if errors and errors >= _GOOD_SHARE * responses else None
         responses, errors = _add_up(buckets)
-        if len(buckets) == _BUCKETS and errors >= _FEWEST_ERRORS and all(map(_is_bad, buckets)):
+        if len(buckets) == _BUCKETS and errors >= _MIN_ERRORS and all(map(_is_bad, buckets)):
             return Verdict(f"{errors} of {responses} requests got a status 5xx", is_lasting=True)
         recent = _add_up([*buckets[-1:], self._open])
-        return Verdict("requests get a status 5xx") if recent[1] >= _FEWEST_SUSPECT_ERRORS and _is_bad(recent) else None
+        return Verdict("requests get a status 5xx") if recent[1] >= _MIN_SUSPECT_ERRORS and _is_bad(recent) else None
 
-    def _conclude(self) -> None:
+    def _update_verdict(self) -> None:
         found = [each for each in (self._of_visitors, self._of_probes) if each is not None]
         worst = max(found, key=lambda each: (each.is_lasting, not each.is_slow), default=None)
         known = self.verdict

@@ -21,14 +21,14 @@ from consensus import clock
 from consensus.durable import sync_directory
 from runtime.folders import list_folder, read_entries
 from runtime.node.disks import measure
-from runtime.registry.digests import DIGEST, BlobError, WrongDigest, digest_of
+from runtime.registry.digests import DIGEST, BlobError, WrongDigest, compute_digest
 from runtime.registry.messages import Bytes
 
-SPARED_S = 24 * 3600.0
+GRACE_PERIOD_S = 24 * 3600.0
 """Grace period before unreferenced blobs and unfinished uploads are deleted. Their image may still be uploading over a
 slow link.
 """
-_LOOK_AT_DISK_BYTES = 16 << 20
+_DISK_CHECK_INTERVAL_BYTES = 16 << 20
 _FLUSH_BYTES = 8 << 20
 
 
@@ -80,7 +80,7 @@ class Blobs:
 
     def store(self, data: bytes) -> str:
         """Store a small blob, and return its digest. Raises BlobError, OSError."""
-        digest = digest_of(data)
+        digest = compute_digest(data)
         upload = self.begin()
         upload.write(data)
         upload.commit(digest)
@@ -136,7 +136,7 @@ class Upload:
             self._write(data)
 
     def _write(self, data: Bytes) -> None:
-        if self.size - self._looked_at >= _LOOK_AT_DISK_BYTES:
+        if self.size - self._looked_at >= _DISK_CHECK_INTERVAL_BYTES:
             self._looked_at = self.size
             self._blobs.require_room(len(data))
         view = memoryview(data)

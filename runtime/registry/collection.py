@@ -17,15 +17,15 @@ from consensus.model.node import NodeStatus
 from consensus.store.state import State
 
 COPIES = 2
-KEPT_S = 3600.0
+REPLACED_RETENTION_S = 3600.0
 """How long an unused image is kept after its name moves to another image. A deploy may be about to use it."""
-UNTAGGED_S = 86400.0
+UNTAGGED_RETENTION_S = 86400.0
 """How long an untagged image is kept. An index that refers to it may follow, once other machines have built the images
 for their architectures.
 """
 
 
-class Copy(Struct, frozen=True):
+class PendingCopy(Struct, frozen=True):
     """An under-replicated image, with the nodes that could receive a copy.
 
     Attributes:
@@ -41,7 +41,7 @@ class Copy(Struct, frozen=True):
     targets: list[str]
 
 
-LOST_S = 30.0
+LOST_NODE_GRACE_S = 30.0
 """How long a lost node's copies still count. This is enough for a virtual machine to reboot."""
 
 
@@ -49,7 +49,7 @@ def _nodes(state: State, *statuses: NodeStatus) -> list[str]:
     return sorted(node.id for node in state.nodes.values() if node.status in statuses)
 
 
-def in_order(nodes: Iterable[str], key: str) -> list[str]:
+def rendezvous_order(nodes: Iterable[str], key: str) -> list[str]:
     """Sort `nodes` by rendezvous hashing on `key`, so that all nodes agree and images spread evenly."""
     return sorted(nodes, key=lambda node_id: hashlib.sha256(f"{key} {node_id}".encode()).digest())
 
@@ -59,28 +59,28 @@ def is_ready(state: State, node_id: str) -> bool:
     return node is not None and node.status is NodeStatus.READY
 
 
-def sources_for(state: State, node_id: str, digest: str, holders: Iterable[str]) -> list[str]:
+def list_blob_sources(state: State, node_id: str, digest: str, holders: Iterable[str]) -> list[str]:
     """Return the nodes from which `node_id` should fetch a blob, ready nodes first.
 
     The order differs by node and blob, so that many simultaneous pulls use the links of all holders.
     """
-    ordered = in_order(set(holders) - {node_id}, f"{node_id} {digest}")
+    ordered = rendezvous_order(set(holders) - {node_id}, f"{node_id} {digest}")
     return sorted(ordered, key=lambda each: not is_ready(state, each))
 
 
-def repository_of(key: str) -> str:
+def get_repository(key: str) -> str:
     """Return an image row's key without its tag."""
     return key.rpartition(":")[0]
 
 
-def copies(state: State, node_id: str, now_s: float) -> Iterator[Copy]:
+def plan_copies(state: State, node_id: str, now_s: float) -> Iterator[PendingCopy]:
     """Yield the copies that `node_id` must make: under-replicated images whose first ready holder it is.
 
     Copies on restarting nodes still count. Copies on removed nodes are replaced immediately.
     """
     ready = _nodes(state, NodeStatus.READY)
     away = (state.nodes[each] for each in _nodes(state, NodeStatus.LOST))
-    waited_for = [node.id for node in away if now_s - node.status_since_s < LOST_S]
+    waited_for = [node.id for node in away if now_s - node.status_since_s < LOST_NODE_GRACE_S]
     present = frozenset((*ready, *waited_for, *_nodes(state, NodeStatus.RESTARTING)))
     for row in state.cluster_images.values():
         for version in row.versions:
@@ -88,11 +88,11 @@ def copies(state: State, node_id: str, now_s: float) -> Iterator[Copy]:
             able = sorted(set(holders) & set(ready))
             others = [each for each in ready if each not in holders and not state.nodes[each].draining]
             if len(holders) < COPIES and others and able and able[0] == node_id:
-                targets = in_order(others, repository_of(row.id))
-                yield Copy(row.id, version.digest, version.blobs, sorted(holders), targets)
+                targets = rendezvous_order(others, get_repository(row.id))
+                yield PendingCopy(row.id, version.digest, version.blobs, sorted(holders), targets)
 
 
-def handed_over(state: State, node_id: str) -> Iterator[Copy]:
+def plan_handover(state: State, node_id: str) -> Iterator[PendingCopy]:
     """Yield the copies needed before `node_id` leaves the cluster.
 
     Other draining nodes do not count as holders or targets, since they may leave too.
@@ -103,7 +103,9 @@ def handed_over(state: State, node_id: str) -> Iterator[Copy]:
             holders = sorted(set(version.holders) & set(ready))
             others = set(ready) - set(holders)
             if node_id in version.holders and len(holders) < COPIES and others:
-                yield Copy(row.id, version.digest, version.blobs, holders, in_order(others, repository_of(row.id)))
+                yield PendingCopy(
+                    row.id, version.digest, version.blobs, holders, rendezvous_order(others, get_repository(row.id))
+                )
 
 
 def sole_copies(
@@ -126,11 +128,11 @@ def sole_copies(
 
 
 def has_unused(state: State, now_s: float, steps: Steps = NO_STEPS) -> bool:
-    """Return whether `unused` could find anything, as a cheap preliminary check."""
+    """Return whether `find_unused` could find anything, as a cheap preliminary check."""
     return any(_is_old(version, now_s, steps) for row in state.cluster_images.values() for version in row.versions)
 
 
-def unused(
+def find_unused(
     images: Collection[ClusterImage], used: Collection[tuple[str, str]], now_s: float, steps: Steps = NO_STEPS
 ) -> dict[str, list[str]]:
     """Return the digests of the image versions to delete, by row ID.
@@ -156,7 +158,7 @@ def _without_index(images: Collection[ClusterImage], now_s: float, steps: Steps)
         (row.namespace, version.digest)
         for row in untagged
         for version in row.versions
-        if now_s - version.pushed_at_s < UNTAGGED_S + steps.delay_s(version.pushed_at_s)
+        if now_s - version.pushed_at_s < UNTAGGED_RETENTION_S + steps.delay_s(version.pushed_at_s)
     }
     if not waiting:
         return waiting
@@ -165,12 +167,12 @@ def _without_index(images: Collection[ClusterImage], now_s: float, steps: Steps)
 
 
 def _is_old(version: ImageVersion, now_s: float, steps: Steps) -> bool:
-    return bool(version.replaced_at_s) and now_s - version.replaced_at_s >= KEPT_S + steps.delay_s(
+    return bool(version.replaced_at_s) and now_s - version.replaced_at_s >= REPLACED_RETENTION_S + steps.delay_s(
         version.replaced_at_s
     )
 
 
-def is_first(state: State, node_id: str) -> bool:
+def is_garbage_collector(state: State, node_id: str) -> bool:
     """Return whether `node_id` is the first ready node, which is responsible for deleting unused images."""
     return _nodes(state, NodeStatus.READY)[:1] == [node_id]
 
@@ -181,7 +183,7 @@ def is_orphaned(state: State, version: ImageVersion) -> bool:
     return all(node is None or node.status is NodeStatus.LEFT for node in holders)
 
 
-def found_again(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
+def reclaim_orphans(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
     """Yield holder updates for orphaned images that `node_id` still stores completely.
 
     `stored` holds the digests of the node's blobs.
@@ -192,7 +194,7 @@ def found_again(state: State, node_id: str, stored: Collection[str]) -> Iterator
                 yield Holders(row.id, version.digest, [node_id])
 
 
-def without_holder(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
+def drop_stale_holder(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
     """Yield holder updates that remove `node_id` from images whose manifest it does not store.
 
     This happens when a machine with an empty disk takes over a holder's name. `stored` holds the digests of the node's

@@ -26,18 +26,25 @@ from consensus.replica.state_machine import StateMachine
 from runtime.container_access import GatewayError
 from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.registry.blobs import Blobs
-from runtime.registry.collection import COPIES, in_order, is_ready, repository_of, sources_for
+from runtime.registry.collection import COPIES, get_repository, is_ready, list_blob_sources, rendezvous_order
 from runtime.registry.digests import DIGEST, BlobError
 from runtime.registry.holders import BlobHolders
 from runtime.registry.incoming import WRITE_SERVICE, IncomingBlob, write_all
-from runtime.registry.manifests import MAX_BYTES, Descriptor, Manifest, ManifestInvalid, image_config, parsed
+from runtime.registry.manifests import (
+    MAX_BYTES,
+    Descriptor,
+    Manifest,
+    ManifestInvalid,
+    parse_image_config,
+    parse_manifest,
+)
 from runtime.registry.reading import READ_SMALL, SMALL_BYTES, BlobUnavailable, InMemory, LocalFile, OpenBlob, RemoteBlob
 
 HOLD_TIMEOUT_S = 3600.0
 PARALLEL_FETCHES = 3
-MOST_SIZES = 10_000
+MAX_CACHED_SIZES = 10_000
 """Maximum number of cached blob sizes."""
-ALLOWED_S = 86400.0
+BLOB_GRANT_TTL_S = 86400.0
 """How long a namespace may use a blob that it uploaded or looked up, before an image refers to it. A push over a slow
 link can take hours.
 """
@@ -61,7 +68,7 @@ class NotStoredTwice(Exception):
     """Too few nodes stored the image. The message gives the reason."""
 
 
-class _Allowed(Struct, frozen=True):
+class _BlobGrant(Struct, frozen=True):
     """A namespace's temporary permission to use a blob that none of its images refers to.
 
     `holders` are the nodes that had the blob when the permission was granted.
@@ -105,7 +112,7 @@ class Content:
         self._nodes = nodes
         nodes.serve(HOLD, lambda request: self.hold(request.digests, request.source))
         self._now_s = now_s
-        self._allowed: dict[tuple[str, str], _Allowed] = {}
+        self._allowed: dict[tuple[str, str], _BlobGrant] = {}
         self._sizes: dict[str, int] = {}
         self._holders = BlobHolders(lambda: fsm.state.cluster_images)
 
@@ -117,18 +124,18 @@ class Content:
         if holders is not None:
             return holders
         allowed = self._allowed.get((namespace, digest))
-        return None if allowed is None or self._is_over(allowed) else allowed.holders
+        return None if allowed is None or self._is_expired(allowed) else allowed.holders
 
     def _allow(self, namespace: str, digest: str, holders: frozenset[str]) -> None:
-        """Allow the namespace to use the blob for the next `ALLOWED_S` seconds."""
+        """Allow the namespace to use the blob for the next `BLOB_GRANT_TTL_S` seconds."""
         self._allowed.pop((namespace, digest), None)
-        self._allowed[namespace, digest] = _Allowed(self._now_s(), holders)
+        self._allowed[namespace, digest] = _BlobGrant(self._now_s(), holders)
         # Entries are ordered oldest first.
-        while self._is_over(self._allowed[first := next(iter(self._allowed))]):
+        while self._is_expired(self._allowed[first := next(iter(self._allowed))]):
             del self._allowed[first]
 
-    def _is_over(self, allowed: _Allowed) -> bool:
-        return allowed.since_s + ALLOWED_S <= self._now_s()
+    def _is_expired(self, allowed: _BlobGrant) -> bool:
+        return allowed.since_s + BLOB_GRANT_TTL_S <= self._now_s()
 
     async def size(self, namespace: str, digest: str, *, from_manifest: bool = False) -> int | None:
         """Return a blob's size, or None if the namespace has no such blob or no node that has it responds.
@@ -178,7 +185,7 @@ class Content:
 
     @asynccontextmanager
     async def _open_remote(self, digest: str, offset: int, holders: Iterable[str]) -> AsyncIterator[OpenBlob]:
-        sources = sources_for(self._fsm.state, self._node_id, digest, holders)
+        sources = list_blob_sources(self._fsm.state, self._node_id, digest, holders)
         if sources and (data := await self._read_small(sources[0], digest)) is not None:
             yield OpenBlob(len(data), InMemory(data[offset:]))
             return
@@ -205,21 +212,21 @@ class Content:
 
     def tags(self, namespace: str, image: str) -> list[str]:
         """Return the sorted tags of `image`."""
-        repository = repository_of(image_id(namespace, image))
+        repository = get_repository(image_id(namespace, image))
         rows = self._fsm.state.cluster_images.values()
         found = (row.id.rpartition(":") for row in rows if row.digest)
         return sorted(tag for path, _, tag in found if path == repository)
 
     async def manifest(self, namespace: str, digest: str) -> bytes | None:
         """Return the manifest with this digest, or None if there is none. Raises BlobUnavailable."""
-        data = await self._small(namespace, digest)
+        data = await self._read_bounded(namespace, digest)
         if data is None:
             return None
         try:
-            self._sizes |= {part.digest: part.size for part in parsed(data).blobs}
+            self._sizes |= {part.digest: part.size for part in parse_manifest(data).blobs}
         except ManifestInvalid:
             return None
-        while len(self._sizes) > MOST_SIZES:
+        while len(self._sizes) > MAX_CACHED_SIZES:
             del self._sizes[next(iter(self._sizes))]
         return data
 
@@ -229,15 +236,15 @@ class Content:
         Raises BlobUnavailable.
         """
         data = await self.manifest(namespace, digest)
-        if data is not None and (inner := parsed(data).inner):
+        if data is not None and (inner := parse_manifest(data).inner):
             data = await self.manifest(namespace, inner[0].digest)
-        config = None if data is None else parsed(data).config
-        return None if config is None else await self._small(namespace, config.digest)
+        config = None if data is None else parse_manifest(data).config
+        return None if config is None else await self._read_bounded(namespace, config.digest)
 
-    async def _small(self, namespace: str, digest: str) -> bytes | None:
+    async def _read_bounded(self, namespace: str, digest: str) -> bytes | None:
         """Read a blob, or return None if it is missing or exceeds the manifest size limit. Raises BlobUnavailable."""
         async with self.open(namespace, digest) as blob:
-            return None if blob is None or blob.size > MAX_BYTES else await _whole(blob)
+            return None if blob is None or blob.size > MAX_BYTES else await _read_all(blob)
 
     # -- storing
 
@@ -260,15 +267,15 @@ class Content:
         Nodes that hold an older version come first, since they have most blobs already. This node comes next, since it
         has the new blobs. The rest follow in an order that is the same for all tags of the image.
         """
-        state, repository = self._fsm.state, repository_of(image_id(namespace, image))
+        state, repository = self._fsm.state, get_repository(image_id(namespace, image))
         known = {
             node_id
             for key, row in state.cluster_images.items()
-            if repository_of(key) == repository and row.versions
+            if get_repository(key) == repository and row.versions
             for node_id in row.versions[0].holders
         }
 
-        ready = in_order((node_id for node_id in state.nodes if is_ready(state, node_id)), repository)
+        ready = rendezvous_order((node_id for node_id in state.nodes if is_ready(state, node_id)), repository)
         return sorted(ready, key=lambda node_id: (node_id not in known, node_id != self._node_id))
 
     async def publish(self, namespace: str, image: str, data: bytes, *, tag: str | None, origin: Origin | None) -> str:
@@ -283,7 +290,7 @@ class Content:
             BlobError, OSError: this node cannot store it.
         """
         try:
-            contents = await self._contents(namespace, parsed(data))
+            contents = await self._contents(namespace, parse_manifest(data))
         except ManifestInvalid as error:
             raise ImageRefused(str(error)) from None
         digest = await trio.to_thread.run_sync(self.blobs.store, data)
@@ -330,7 +337,7 @@ class Content:
                     await self._require(namespace, part)
                     blobs[part.digest] = part.size
             if manifest.config is not None:
-                found = image_config(await self._small(namespace, manifest.config.digest) or b"")
+                found = parse_image_config(await self._read_bounded(namespace, manifest.config.digest) or b"")
                 architectures.add(found.architecture)
                 made_from = made_from or found.labels.get(CONTEXT_LABEL, "")
             for part in manifest.inner:
@@ -349,11 +356,11 @@ class Content:
 
     async def _inner(self, namespace: str, digest: str) -> Manifest:
         """Read and parse a manifest that an index refers to. Raises ImageRefused."""
-        data = await self._small(namespace, digest)
+        data = await self._read_bounded(namespace, digest)
         if data is None:
             raise ImageRefused(f"manifest {digest} has more than {MAX_BYTES} bytes")
         try:
-            return parsed(data)
+            return parse_manifest(data)
         except ManifestInvalid as error:
             raise ImageRefused(f"manifest {digest}: {error}") from None
 
@@ -413,5 +420,5 @@ class Content:
             await upload.discard()
 
 
-async def _whole(blob: OpenBlob) -> bytes:
+async def _read_all(blob: OpenBlob) -> bytes:
     return b"".join([piece async for piece in blob.pieces])

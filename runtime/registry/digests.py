@@ -16,5 +16,5 @@ class WrongDigest(BlobError):
     """The data does not match the digest that its sender declared."""
 
 
-def digest_of(data: bytes) -> str:
+def compute_digest(data: bytes) -> str:
     return f"sha256:{hashlib.sha256(data).hexdigest()}"

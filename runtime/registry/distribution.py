@@ -20,16 +20,16 @@ from runtime.registry.blobs import DiskTooFull
 from runtime.registry.content import Content, ImageRefused, NotStoredTwice
 from runtime.registry.digests import DIGEST, BlobError
 from runtime.registry.incoming import IncomingBlob
-from runtime.registry.manifests import MAX_BYTES, parsed
+from runtime.registry.manifests import MAX_BYTES, parse_manifest
 from runtime.registry.messages import (
     LOOPBACK_HEADER,
-    RegistryAnswer,
     RegistryCaller,
     RegistryRequest,
-    json_answer,
-    refusal,
+    RegistryResponse,
+    error_response,
+    json_response,
 )
-from runtime.registry.paths import image_at
+from runtime.registry.paths import parse_repository_path
 from runtime.registry.reading import BlobUnavailable, OpenBlob
 
 log = structlog.get_logger()
@@ -39,7 +39,7 @@ _TAG = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,127}")
 _RANGE = re.compile(r"bytes=(\d+)-(\d*)")
 UPLOAD_IDLE_S = 3600.0
 """How long an upload may be idle between requests before it is discarded."""
-_LOOK_S = 60.0
+_POLL_S = 60.0
 
 
 class RegistryError(Exception):
@@ -51,7 +51,7 @@ class RegistryError(Exception):
         self.code = code
 
 
-class _Session:
+class _UploadSession:
     """A blob upload in progress."""
 
     def __init__(self, place: str, upload: IncomingBlob) -> None:
@@ -80,46 +80,46 @@ class Distribution:
     def __init__(self, content: Content) -> None:
         self.on_loopback = ""
         self._content = content
-        self._sessions: dict[str, _Session] = {}
+        self._sessions: dict[str, _UploadSession] = {}
 
     async def run(self) -> None:
         """Discard idle uploads periodically, until cancelled."""
         while True:
-            await trio.sleep(_LOOK_S)
+            await trio.sleep(_POLL_S)
             idle_since_s = trio.current_time() - UPLOAD_IDLE_S
             for session_id, session in list(self._sessions.items()):
                 if session.used_at_s < idle_since_s and not session.lock.locked():
                     try:
-                        await self._end(session_id)
+                        await self._end_upload(session_id)
                     except OSError as error:
                         log.warning("upload_not_discarded", reason=str(error))
 
-    async def answer(self, request: RegistryRequest, caller: RegistryCaller) -> RegistryAnswer:
+    async def answer(self, request: RegistryRequest, caller: RegistryCaller) -> RegistryResponse:
         """Handle an authenticated request. Errors are returned as error responses instead of being raised."""
         try:
-            return await self._answer(request, caller)
+            return await self._dispatch(request, caller)
         except RegistryError as error:
-            return _refusal(error)
+            return _error_response(error)
         except ImageRefused as error:
-            return _refusal(RegistryError(400, "MANIFEST_INVALID", str(error)))
+            return _error_response(RegistryError(400, "MANIFEST_INVALID", str(error)))
         except (DiskTooFull, NotStoredTwice) as error:
             # Docker shows the message only if the status is 4xx.
-            return _refusal(RegistryError(409, "DENIED", str(error)))
+            return _error_response(RegistryError(409, "DENIED", str(error)))
         except BlobError as error:
-            return _refusal(RegistryError(400, "DIGEST_INVALID", str(error)))
+            return _error_response(RegistryError(400, "DIGEST_INVALID", str(error)))
         except (BlobUnavailable, ConsensusError, OSError) as error:
-            return _refusal(RegistryError(503, "UNAVAILABLE", str(error)))
+            return _error_response(RegistryError(503, "UNAVAILABLE", str(error)))
 
-    async def _answer(self, request: RegistryRequest, caller: RegistryCaller) -> RegistryAnswer:
+    async def _dispatch(self, request: RegistryRequest, caller: RegistryCaller) -> RegistryResponse:
         if request.path in ("/v2", "/v2/"):
-            found = json_answer(200, {})
+            found = json_response(200, {})
             return replace(found, headers={**found.headers, LOOPBACK_HEADER: self.on_loopback})
         match = _PATH.fullmatch(request.path)
         if match is None:
             # Not NAME_UNKNOWN: clients that ask for referrers would conclude that the repository is missing, and give
             # up.
             raise RegistryError(404, "UNSUPPORTED", "this registry has no such endpoint")
-        place = image_at(match["name"])
+        place = parse_repository_path(match["name"])
         if place is None:
             raise RegistryError(404, "NAME_UNKNOWN", "expected a repository NAMESPACE/IMAGE")
         namespace, image = place
@@ -135,28 +135,28 @@ class Distribution:
             case "blobs", "GET" | "HEAD":
                 return await self._blob(namespace, match["rest"], request)
             case "blobs/uploads", "POST":
-                return await self._begin(namespace, image, match["name"], request)
+                return await self._begin_upload(namespace, image, match["name"], request)
             case "blobs/uploads", "GET" | "PATCH" | "PUT" | "DELETE":
                 return await self._upload(namespace, image, match, request)
             case "tags", "GET" if match["rest"] == "list":
-                return json_answer(200, {"name": match["name"], "tags": self._content.tags(namespace, image)})
+                return json_response(200, {"name": match["name"], "tags": self._content.tags(namespace, image)})
         raise RegistryError(405, "UNSUPPORTED", f"{request.method} is not supported here")
 
-    async def _manifest(self, namespace: str, image: str, reference: str, method: str) -> RegistryAnswer:
+    async def _manifest(self, namespace: str, image: str, reference: str, method: str) -> RegistryResponse:
         digest = self._content.digest(namespace, image, reference)
         data = None if digest is None else await self._content.manifest(namespace, digest)
         if digest is None or data is None:
             raise RegistryError(404, "MANIFEST_UNKNOWN", f"there is no image {image}:{reference}")
         headers = {
-            "Content-Type": parsed(data).type,
+            "Content-Type": parse_manifest(data).type,
             "Content-Length": str(len(data)),
             "Docker-Content-Digest": digest,
         }
-        return RegistryAnswer(status=200, headers=headers, body=b"" if method == "HEAD" else data)
+        return RegistryResponse(status=200, headers=headers, body=b"" if method == "HEAD" else data)
 
     async def _publish(
         self, namespace: str, image: str, match: re.Match[str], request: RegistryRequest, caller: RegistryCaller
-    ) -> RegistryAnswer:
+    ) -> RegistryResponse:
         reference, data = match["rest"], bytearray()
         async for piece in request.body:
             data += piece
@@ -171,9 +171,9 @@ class Distribution:
         if by_digest and digest != reference:
             raise RegistryError(400, "DIGEST_INVALID", f"expected a manifest with the digest {reference}, got {digest}")
         location = f"/v2/{match['name']}/manifests/{digest}"
-        return _empty(201, {"Location": location, "Docker-Content-Digest": digest})
+        return _empty_response(201, {"Location": location, "Docker-Content-Digest": digest})
 
-    async def _blob(self, namespace: str, digest: str, request: RegistryRequest) -> RegistryAnswer:
+    async def _blob(self, namespace: str, digest: str, request: RegistryRequest) -> RegistryResponse:
         is_head = request.method == "HEAD"
         size = await self._content.size(namespace, digest, from_manifest=not is_head)
         if size is None:
@@ -185,7 +185,7 @@ class Distribution:
             "Accept-Ranges": "bytes",
         }
         if is_head:
-            return RegistryAnswer(status=200, headers=headers)
+            return RegistryResponse(status=200, headers=headers)
         # Engines ask for the rest of a blob after a connection broke. Other ranges get the whole blob, as HTTP allows.
         wanted = _RANGE.fullmatch(request.headers.get("range", ""))
         first = int(wanted[1]) if wanted is not None and wanted[2] in ("", str(size - 1)) else 0
@@ -193,14 +193,14 @@ class Distribution:
             raise RegistryError(416, "SIZE_INVALID", f"the blob has {size} bytes")
         if first:
             headers |= {"Content-Length": str(size - first), "Content-Range": f"bytes {first}-{size - 1}/{size}"}
-        body = _data(self._content.open(namespace, digest, first))
-        return RegistryAnswer(status=206 if first else 200, headers=headers, body=body)
+        body = _open_chunks(self._content.open(namespace, digest, first))
+        return RegistryResponse(status=206 if first else 200, headers=headers, body=body)
 
-    async def _begin(self, namespace: str, image: str, path: str, request: RegistryRequest) -> RegistryAnswer:
+    async def _begin_upload(self, namespace: str, image: str, path: str, request: RegistryRequest) -> RegistryResponse:
         mounted = request.query.get("mount", "")
         # All repositories of a namespace share their blobs.
         if mounted and await self._content.size(namespace, mounted) is not None:
-            return _stored(path, mounted)
+            return _blob_created_response(path, mounted)
         upload = await self._content.begin(namespace, image)
         if digest := request.query.get("digest", ""):
             try:
@@ -208,14 +208,14 @@ class Distribution:
                 await self._content.commit(namespace, upload, digest)
             finally:
                 await upload.discard()
-            return _stored(path, digest)
+            return _blob_created_response(path, digest)
         session_id = secrets.token_hex(16)
-        self._sessions[session_id] = _Session(path, upload)
-        return _under_way(202, path, session_id, 0)
+        self._sessions[session_id] = _UploadSession(path, upload)
+        return _in_progress_response(202, path, session_id, 0)
 
     async def _upload(
         self, namespace: str, image: str, match: re.Match[str], request: RegistryRequest
-    ) -> RegistryAnswer:
+    ) -> RegistryResponse:
         path, session_id = match["name"], match["rest"]
         session = self._sessions.get(session_id)
         unknown = RegistryError(404, "BLOB_UPLOAD_UNKNOWN", "there is no such upload, or it was idle for too long")
@@ -225,55 +225,55 @@ class Distribution:
             if session_id not in self._sessions:
                 raise unknown  # An earlier request has ended it meanwhile.
             if request.method == "GET":
-                return _under_way(204, path, session_id, session.upload.size)
+                return _in_progress_response(204, path, session_id, session.upload.size)
             if request.method == "DELETE":
-                await self._end(session_id)
-                return _empty(204, {})
+                await self._end_upload(session_id)
+                return _empty_response(204, {})
             given = re.match(r"\d+", request.headers.get("content-range", "").removeprefix("bytes "))
             if given is not None and int(given[0]) != session.upload.size:
                 raise RegistryError(416, "BLOB_UPLOAD_INVALID", f"expected data from byte {session.upload.size} on")
             try:
                 await session.upload.write(request.body)
                 if request.method == "PATCH":
-                    return _under_way(202, path, session_id, session.upload.size)
+                    return _in_progress_response(202, path, session_id, session.upload.size)
                 await self._content.commit(namespace, session.upload, request.query.get("digest", ""))
             except BaseException:
                 # This also runs when the client disconnects, because the API then cancels the request.
-                await self._end(session_id)
+                await self._end_upload(session_id)
                 raise
-            await self._end(session_id)
-            return _stored(path, request.query["digest"])
+            await self._end_upload(session_id)
+            return _blob_created_response(path, request.query["digest"])
 
-    async def _end(self, session_id: str) -> None:
+    async def _end_upload(self, session_id: str) -> None:
         session = self._sessions.pop(session_id, None)
         if session is not None:
             await session.upload.discard()
 
 
 @asynccontextmanager
-async def _data(opened: AbstractAsyncContextManager[OpenBlob | None]) -> AsyncIterator[AsyncIterator[bytes]]:
+async def _open_chunks(opened: AbstractAsyncContextManager[OpenBlob | None]) -> AsyncIterator[AsyncIterator[bytes]]:
     async with opened as blob:
         if blob is None:
             raise BlobUnavailable("the blob was removed")
         yield blob.pieces
 
 
-def _stored(path: str, digest: str) -> RegistryAnswer:
-    return _empty(201, {"Location": f"/v2/{path}/blobs/{digest}", "Docker-Content-Digest": digest})
+def _blob_created_response(path: str, digest: str) -> RegistryResponse:
+    return _empty_response(201, {"Location": f"/v2/{path}/blobs/{digest}", "Docker-Content-Digest": digest})
 
 
-def _under_way(status: int, path: str, session_id: str, size: int) -> RegistryAnswer:
+def _in_progress_response(status: int, path: str, session_id: str, size: int) -> RegistryResponse:
     headers = {
         "Location": f"/v2/{path}/blobs/uploads/{session_id}",
         "Range": f"0-{max(0, size - 1)}",
         "Docker-Upload-UUID": session_id,
     }
-    return _empty(status, headers)
+    return _empty_response(status, headers)
 
 
-def _empty(status: int, headers: dict[str, str]) -> RegistryAnswer:
-    return RegistryAnswer(status=status, headers=headers if status == 204 else {**headers, "Content-Length": "0"})
+def _empty_response(status: int, headers: dict[str, str]) -> RegistryResponse:
+    return RegistryResponse(status=status, headers=headers if status == 204 else {**headers, "Content-Length": "0"})
 
 
-def _refusal(error: RegistryError) -> RegistryAnswer:
-    return refusal(error.status, error.code, str(error))
+def _error_response(error: RegistryError) -> RegistryResponse:
+    return error_response(error.status, error.code, str(error))

@@ -19,11 +19,11 @@ from runtime.registry.distribution import Distribution
 from runtime.registry.http import serve_connection
 from runtime.registry.messages import (
     LOOPBACK_HEADER,
-    AnswerUser,
-    RegistryAnswer,
     RegistryCaller,
     RegistryRequest,
-    refusal,
+    RegistryResponse,
+    UserRequestHandler,
+    error_response,
 )
 
 log = structlog.get_logger()
@@ -33,7 +33,7 @@ _USERNAME = "_node"
 """No user can have this name."""
 
 
-class Door:
+class RegistryListener:
     """The registry's loopback listener, for this machine's container engine.
 
     Attributes:
@@ -44,11 +44,11 @@ class Door:
 
     def __init__(self, distribution: Distribution, *, bind: str, port: int) -> None:
         self._distribution = distribution
-        self._host, self._port = loopback_for(bind), port
+        self._host, self._port = choose_loopback_address(bind), port
         self._password = secrets.token_urlsafe(24)
         self.address = f"{self._host}:{port}"
         self.problem = "the daemon is starting"
-        self.answer_user: AnswerUser | None = None
+        self.answer_user: UserRequestHandler | None = None
 
     @property
     def login(self) -> RegistryLogin:
@@ -78,23 +78,23 @@ class Door:
                 continue
             self.problem, self._distribution.on_loopback = "", f"{self.address} {secrets.token_hex(16)}"
             task_status.started()
-            await trio.serve_listeners(partial(serve_connection, handler=self._answer), listeners)
+            await trio.serve_listeners(partial(serve_connection, handler=self._respond), listeners)
 
-    async def _answer(self, request: RegistryRequest) -> RegistryAnswer:
+    async def _respond(self, request: RegistryRequest) -> RegistryResponse:
         expected = base64.b64encode(f"{_USERNAME}:{self._password}".encode()).decode()
         given = request.headers.get("authorization", "").removeprefix("Basic ")
         if secrets.compare_digest(given.encode(), expected.encode()):
-            return await self._distribution.answer(request, RegistryCaller(_anywhere, _anywhere))
+            return await self._distribution.answer(request, RegistryCaller(_allow_all, _allow_all))
         # Engines first send a request without credentials to learn how to log in, which must work as soon as they pull.
         # An engine with credentials from the daemon's previous run must not be treated as a user guessing passwords.
-        if given and _user_in(given) != _USERNAME and self.answer_user is not None:
+        if given and _parse_username(given) != _USERNAME and self.answer_user is not None:
             return await self.answer_user(request, self._host)
-        answer = refusal(401, "UNAUTHORIZED", "log in first")
+        answer = error_response(401, "UNAUTHORIZED", "log in first")
         headers = {"WWW-Authenticate": 'Basic realm="hivemind"', LOOPBACK_HEADER: self._distribution.on_loopback}
-        return RegistryAnswer(status=401, headers={**answer.headers, **headers}, body=answer.body)
+        return RegistryResponse(status=401, headers={**answer.headers, **headers}, body=answer.body)
 
 
-def _user_in(credentials: str) -> str:
+def _parse_username(credentials: str) -> str:
     """Return the user name from HTTP Basic credentials, or "" if they are malformed."""
     try:
         return base64.b64decode(credentials).partition(b":")[0].decode()
@@ -102,11 +102,11 @@ def _user_in(credentials: str) -> str:
         return ""
 
 
-def _anywhere(namespace: str) -> bool:
+def _allow_all(namespace: str) -> bool:
     return True
 
 
-def loopback_for(bind: str) -> str:
+def choose_loopback_address(bind: str) -> str:
     """Return the registry's loopback address for a daemon that listens on `bind`.
 
     Several daemons on one machine use different loopback addresses.

@@ -10,7 +10,7 @@ from consensus.model.cluster_image import ClusterImage
 from consensus.store.persistent_map import Map
 
 
-class _Known(Struct, frozen=True):
+class _CachedBlobs(Struct, frozen=True):
     """The cached blob digests of all image versions in `row`."""
 
     row: ClusterImage
@@ -26,7 +26,7 @@ class BlobHolders:
 
     def __init__(self, images: Callable[[], Map[str, ClusterImage]]) -> None:
         self._images = images
-        self._known: dict[str, _Known] = {}
+        self._known: dict[str, _CachedBlobs] = {}
 
     def of(self, digest: str, namespace: str | None = None) -> frozenset[str] | None:
         """Return the nodes that hold an image with this blob, or None if no image contains it.
@@ -49,5 +49,5 @@ class BlobHolders:
         known = self._known.get(key)
         if known is None or known.row is not row:
             blobs = frozenset[str]().union(*(version.blobs for version in row.versions))
-            known = self._known[key] = _Known(row, blobs)
+            known = self._known[key] = _CachedBlobs(row, blobs)
         return known.blobs

@@ -16,15 +16,15 @@ import structlog
 import trio
 
 from runtime.engine.docker_api.raw_body import ChunkError
-from runtime.network.bulk import BulkPieces, Steps, Wait, in_event_loop, transfer
+from runtime.network.bulk import BulkChunks, Steps, Wait, in_event_loop, transfer
 from runtime.registry.chunked_body import ChunkedBuffer
-from runtime.registry.messages import Bytes, RegistryAnswer, RegistryRequest, refusal
-from runtime.registry.reading import PIECE_BYTES, LocalFile
+from runtime.registry.messages import Bytes, RegistryRequest, RegistryResponse, error_response
+from runtime.registry.reading import CHUNK_BYTES, LocalFile
 
 log = structlog.get_logger()
 
 _HEAD_END = b"\r\n\r\n"
-_NO_HTTP = b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+_BAD_REQUEST = b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 """The response to non-HTTP input. Engines that store images in containerd try TLS first, and then fall back to HTTP."""
 GATHER_BYTES, GATHER_S = 512 * 1024, 0.025
 """How much of a large body to accumulate per read, and how long to wait for it. An engine sends only 32 KiB at a time
@@ -34,7 +34,7 @@ IDLE_S = 300.0
 """Idle timeout for a client that sends or accepts no data."""
 _BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, h11.ProtocolError, trio.TooSlowError)
 
-Handler = Callable[[RegistryRequest], Awaitable[RegistryAnswer]]
+Handler = Callable[[RegistryRequest], Awaitable[RegistryResponse]]
 
 
 class _Connection:
@@ -59,7 +59,7 @@ class _Connection:
         if self._held:
             data, self._held = self._held, b""
             return data
-        await self.invite_body()
+        await self.send_continue()
         with trio.fail_after(IDLE_S):
             return bytes(await self._stream.receive_some(GATHER_BYTES))
 
@@ -82,7 +82,7 @@ class _Connection:
         room[:length], self._held = self._held[:length], self._held[length:]
         return length
 
-    async def invite_body(self) -> None:
+    async def send_continue(self) -> None:
         """Send `100 Continue` if the client is waiting for it."""
         if self.http.they_are_waiting_for_100_continue and not self._held:
             await self.send(h11.InformationalResponse(status_code=100, headers=[]))
@@ -107,7 +107,7 @@ class _Connection:
 
     async def refuse(self) -> None:
         """Respond with status 400 to input that is not HTTP."""
-        await self._stream.send_all(_NO_HTTP)
+        await self._stream.send_all(_BAD_REQUEST)
 
     async def send(self, event: h11.Event) -> None:
         data = self.http.send(event)
@@ -148,16 +148,16 @@ class _Connection:
             position += sent
 
 
-class _Incoming(BulkPieces[Bytes]):
+class _RequestBody(BulkChunks[Bytes]):
     """Iterates over a request body in blocks. Each block is valid only until the next is requested.
 
-    With chunked encoding, every block except the last has PIECE_BYTES bytes. Raises BodyBroken if the body ends
+    With chunked encoding, every block except the last has CHUNK_BYTES bytes. Raises BodyBroken if the body ends
     prematurely.
     """
 
     def __init__(self, connection: _Connection, *, chunked: bool) -> None:
         self._connection = connection
-        self._chunks = ChunkedBuffer(PIECE_BYTES, GATHER_BYTES) if chunked else None
+        self._chunks = ChunkedBuffer(CHUNK_BYTES, GATHER_BYTES) if chunked else None
         self._received = 0
 
     async def __anext__(self) -> Bytes:
@@ -165,8 +165,8 @@ class _Incoming(BulkPieces[Bytes]):
             raise StopAsyncIteration
         try:
             if self._chunks is not None:
-                await self._connection.invite_body()
-                if piece := await in_event_loop(self._decoding(self._chunks)):
+                await self._connection.send_continue()
+                if piece := await in_event_loop(self._decode_steps(self._chunks)):
                     return piece
                 self._connection.end_body(self._chunks.rest)
                 self._chunks = None
@@ -178,24 +178,24 @@ class _Incoming(BulkPieces[Bytes]):
         raise StopAsyncIteration
 
     async def pour(self, take: Callable[[Bytes], Steps[None]]) -> None:
-        """Pass each remaining block to `take`; see `BulkPieces`."""
+        """Pass each remaining block to `take`; see `BulkChunks`."""
         try:
             if self._chunks is not None and not self._chunks.ended:
-                await self._connection.invite_body()
-                await transfer(self._pouring(self._chunks, take))
+                await self._connection.send_continue()
+                await transfer(self._stream_steps(self._chunks, take))
             async for piece in self:
                 await transfer(take(piece))
         except (*_BROKEN, ChunkError) as error:
             raise BodyBroken(f"the request's body was interrupted: {error}") from error
 
-    def _pouring(self, chunks: ChunkedBuffer, take: Callable[[Bytes], Steps[None]]) -> Steps[None]:
-        while piece := (yield from self._decoding(chunks)):
+    def _stream_steps(self, chunks: ChunkedBuffer, take: Callable[[Bytes], Steps[None]]) -> Steps[None]:
+        while piece := (yield from self._decode_steps(chunks)):
             yield from take(piece)
 
-    def _decoding(self, chunks: ChunkedBuffer) -> Steps[memoryview]:
+    def _decode_steps(self, chunks: ChunkedBuffer) -> Steps[memoryview]:
         """Return the next decoded block of a chunked body, or an empty block at its end."""
         while not (piece := chunks.take()) and not chunks.ended:
-            count = yield from self._connection.reading(chunks.room, in_large_body=self._received >= PIECE_BYTES)
+            count = yield from self._connection.reading(chunks.room, in_large_body=self._received >= CHUNK_BYTES)
             if not count:
                 raise BodyBroken("the request's body was interrupted")
             self._received += count
@@ -228,8 +228,10 @@ async def _serve(connection: _Connection, handler: Handler) -> None:
             return
         if not isinstance(request, h11.Request):
             return
-        incoming = _Incoming(connection, chunked=(b"transfer-encoding", b"chunked") in request.headers)
-        await _reply(connection, await _handled(handler, _read(request, incoming)), request.method == b"HEAD")
+        incoming = _RequestBody(connection, chunked=(b"transfer-encoding", b"chunked") in request.headers)
+        await _reply(
+            connection, await _call_handler(handler, _parse_request(request, incoming)), request.method == b"HEAD"
+        )
         async for _ in incoming:
             continue
         if connection.http.our_state is not h11.DONE:
@@ -237,7 +239,7 @@ async def _serve(connection: _Connection, handler: Handler) -> None:
         connection.http.start_next_cycle()
 
 
-def _read(request: h11.Request, body: AsyncIterator[Bytes]) -> RegistryRequest:
+def _parse_request(request: h11.Request, body: AsyncIterator[Bytes]) -> RegistryRequest:
     target = urlsplit(request.target.decode("ascii", "replace"))
     return RegistryRequest(
         method=request.method.decode("ascii"),
@@ -248,18 +250,18 @@ def _read(request: h11.Request, body: AsyncIterator[Bytes]) -> RegistryRequest:
     )
 
 
-async def _handled(handler: Handler, request: RegistryRequest) -> RegistryAnswer:
+async def _call_handler(handler: Handler, request: RegistryRequest) -> RegistryResponse:
     try:
         return await handler(request)
     except Exception:
         # Any error fails only this request, and the client gets a status instead of a closed connection.
         log.exception("registry_failed", method=request.method, path=request.path)
-        return refusal(500, "UNKNOWN", "the registry failed; the daemon's log has the reason")
+        return error_response(500, "UNKNOWN", "the registry failed; the daemon's log has the reason")
 
 
-async def _reply(connection: _Connection, answer: RegistryAnswer, is_head: bool) -> None:
+async def _reply(connection: _Connection, answer: RegistryResponse, is_head: bool) -> None:
     if isinstance(answer.body, bytes):
-        await connection.send(_head(answer))
+        await connection.send(_build_response_head(answer))
         if answer.body and not is_head:
             await connection.send(h11.Data(data=answer.body))
     else:
@@ -269,12 +271,12 @@ async def _reply(connection: _Connection, answer: RegistryAnswer, is_head: bool)
             except Exception as error:
                 # The body comes from a disk or another node, each with its own errors. No status has been sent yet.
                 log.warning("registry_body_unavailable", reason=str(error))
-                await _reply(connection, refusal(503, "UNAVAILABLE", str(error)), is_head)
+                await _reply(connection, error_response(503, "UNAVAILABLE", str(error)), is_head)
                 return
-            await connection.send(_head(answer))
+            await connection.send(_build_response_head(answer))
             if isinstance(pieces, LocalFile):
                 await connection.send_file(pieces.file)
-            elif isinstance(pieces, BulkPieces):
+            elif isinstance(pieces, BulkChunks):
                 await pieces.pour(connection.sending)
             else:
                 async for piece in pieces:
@@ -282,6 +284,6 @@ async def _reply(connection: _Connection, answer: RegistryAnswer, is_head: bool)
     await connection.send(h11.EndOfMessage())
 
 
-def _head(answer: RegistryAnswer) -> h11.Response:
+def _build_response_head(answer: RegistryResponse) -> h11.Response:
     headers = [(name.encode("latin1"), value.encode("latin1")) for name, value in answer.headers.items()]
     return h11.Response(status_code=answer.status, headers=headers)

@@ -16,14 +16,14 @@ import structlog
 import trio
 
 from runtime.container_access import GatewayError
-from runtime.network.bulk import BulkPieces, Steps, limited, transfer
+from runtime.network.bulk import BulkChunks, Steps, transfer, with_idle_timeout
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.responses import GATEWAY_ERRORS, Response
 from runtime.registry.blobs import Blobs, Upload
 from runtime.registry.digests import BlobError
 from runtime.registry.messages import Bytes
-from runtime.registry.reading import PEER_IDLE_S, PIECE_BYTES
+from runtime.registry.reading import CHUNK_BYTES, PEER_IDLE_S
 
 log = structlog.get_logger()
 
@@ -58,32 +58,32 @@ class IncomingBlob:
 
     async def write(self, pieces: AsyncIterator[Bytes]) -> None:
         """Append the chunks from `pieces`. Raises BlobError, OSError, or any error from the iterator."""
-        if not isinstance(pieces, BulkPieces):
+        if not isinstance(pieces, BulkChunks):
             await write_each(self._append, pieces)
             return
         first = bytearray()
-        while len(first) < PIECE_BYTES and (piece := await anext(pieces, b"")):
+        while len(first) < CHUNK_BYTES and (piece := await anext(pieces, b"")):
             first += piece
         if first:
             await self._append(first)
-            await pieces.pour(self._appending)
+            await pieces.pour(self._append_steps)
 
     async def _append(self, data: Bytes) -> None:
-        if self._upload.size == 0 and len(data) >= PIECE_BYTES:
+        if self._upload.size == 0 and len(data) >= CHUNK_BYTES:
             await self._connect()
-        await transfer(self._appending(data))
+        await transfer(self._append_steps(data))
 
-    def _appending(self, data: Bytes) -> Steps[None]:
+    def _append_steps(self, data: Bytes) -> Steps[None]:
         self._upload.write(data)
         if self._stream is not None:
             try:
-                yield from limited(self._stream.sending(data), PEER_IDLE_S)
+                yield from with_idle_timeout(self._stream.sending(data), PEER_IDLE_S)
             except trio.TooSlowError:
-                self._leave_second(f"the node accepted no data for {PEER_IDLE_S:g} s")
+                self._abandon_copy(f"the node accepted no data for {PEER_IDLE_S:g} s")
             except PeerError as error:
-                self._leave_second(str(error))
+                self._abandon_copy(str(error))
 
-    def _leave_second(self, reason: str) -> None:
+    def _abandon_copy(self, reason: str) -> None:
         log.info("blob_not_copied", reason=reason)
         self._stream = None
 
@@ -93,7 +93,7 @@ class IncomingBlob:
         Waits up to PEER_IDLE_S longer for the second node. Raises BlobError or OSError.
         """
         waiting = trio.CancelScope()
-        async with _beside(partial(self._commit_second, digest, waiting)):
+        async with _run_alongside(partial(self._commit_second, digest, waiting)):
             await trio.to_thread.run_sync(self._upload.commit, digest)
             waiting.deadline = trio.current_time() + PEER_IDLE_S
 
@@ -144,7 +144,7 @@ class IncomingBlob:
 
 
 @asynccontextmanager
-async def _beside(task: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
+async def _run_alongside(task: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
     """Run `task` concurrently with the block.
 
     A BlobError or OSError in the block cancels the task, and is re-raised without an exception group.
@@ -165,11 +165,11 @@ async def write_each(write: Callable[[Bytes], Awaitable[None]], pieces: AsyncIte
     """Pass the data from `pieces` to `write` in blocks of about 1 MiB. Errors from either are propagated."""
     buffer = bytearray()
     async for piece in pieces:
-        if not buffer and len(piece) >= PIECE_BYTES:
+        if not buffer and len(piece) >= CHUNK_BYTES:
             await write(piece)
             continue
         buffer += piece
-        if len(buffer) >= PIECE_BYTES:
+        if len(buffer) >= CHUNK_BYTES:
             await write(buffer)
             buffer = bytearray()
     if buffer:
@@ -183,7 +183,7 @@ async def write_all(upload: Upload, pieces: AsyncIterator[Bytes]) -> None:
         yield from ()
         upload.write(data)
 
-    if isinstance(pieces, BulkPieces):
+    if isinstance(pieces, BulkChunks):
         await pieces.pour(writing)
     else:
         await write_each(lambda data: transfer(writing(data)), pieces)

@@ -69,7 +69,7 @@ class Manifest(Struct, frozen=True, rename="camel"):
         return self.media_type or (OCI_INDEX if self.manifests else OCI_MANIFEST)
 
 
-def parsed(data: bytes) -> Manifest:
+def parse_manifest(data: bytes) -> Manifest:
     """Parse a manifest or an index. Raises ManifestInvalid if it is malformed."""
     try:
         manifest = msgspec.json.decode(data, type=Manifest)
@@ -97,7 +97,7 @@ class ImageConfig(Struct, frozen=True):
         return {} if self.config is None else self.config.labels or {}
 
 
-def image_config(data: bytes) -> ImageConfig:
+def parse_image_config(data: bytes) -> ImageConfig:
     """Parse an image configuration, returning an empty one if `data` is malformed."""
     try:
         return msgspec.json.decode(data, type=ImageConfig)

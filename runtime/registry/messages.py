@@ -44,7 +44,7 @@ class RegistryCaller(Struct, frozen=True):
     origin: Callable[[str], Origin | None] = lambda image: None
 
 
-class RegistryAnswer(Struct, frozen=True, kw_only=True):
+class RegistryResponse(Struct, frozen=True, kw_only=True):
     """An HTTP response from the registry. `headers` must include Content-Length whenever a body is allowed."""
 
     status: int
@@ -52,9 +52,9 @@ class RegistryAnswer(Struct, frozen=True, kw_only=True):
     body: bytes | AbstractAsyncContextManager[AsyncIterator[bytes]] = b""
 
 
-AnswerRegistry = Callable[[RegistryRequest, RegistryCaller], Awaitable[RegistryAnswer]]
+RegistryHandler = Callable[[RegistryRequest, RegistryCaller], Awaitable[RegistryResponse]]
 """Handler for an authenticated request. Errors are returned as responses."""
-AnswerUser = Callable[[RegistryRequest, str], Awaitable[RegistryAnswer]]
+UserRequestHandler = Callable[[RegistryRequest, str], Awaitable[RegistryResponse]]
 """Handler for a request with user credentials. The second argument is the client's IP address."""
 LOOPBACK_HEADER = "Hivemind-Registry"
 """Header in responses to ``/v2/``. It holds the host and port of the node's loopback registry, where users may push
@@ -62,12 +62,12 @@ without TLS, and a random token. A client that gets the same token from that add
 """
 
 
-def json_answer(status: int, value: Any) -> RegistryAnswer:
+def json_response(status: int, value: Any) -> RegistryResponse:
     body = msgspec.json.encode(value)
     headers = {"Content-Type": "application/json", "Content-Length": str(len(body))}
-    return RegistryAnswer(status=status, headers=headers, body=body)
+    return RegistryResponse(status=status, headers=headers, body=body)
 
 
-def refusal(status: int, code: str, message: str) -> RegistryAnswer:
+def error_response(status: int, code: str, message: str) -> RegistryResponse:
     """Return an error response in the format of the OCI distribution specification."""
-    return json_answer(status, {"errors": [{"code": code, "message": message}]})
+    return json_response(status, {"errors": [{"code": code, "message": message}]})

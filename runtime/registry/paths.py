@@ -17,7 +17,7 @@ _PORT = re.compile(r"(?P<host>.+)--(?P<port>[0-9]+)")
 _ENCODED = "x--"
 
 
-def path_of(namespace: str, image: str) -> str:
+def to_repository_path(namespace: str, image: str) -> str:
     """Return an image's repository path, which begins with the namespace and has no tag."""
     first, slash, rest = tagged(image).rpartition(":")[0].partition("/")
     if not _COMPONENT.fullmatch(namespace) or namespace.startswith(_ENCODED):
@@ -25,9 +25,9 @@ def path_of(namespace: str, image: str) -> str:
     return f"{namespace}/{first.replace(':', '--') if slash else first}{slash}{rest}"
 
 
-def name_at(address: str, namespace: str, image: str) -> str:
+def to_engine_name(address: str, namespace: str, image: str) -> str:
     """Return the tagged name that an engine uses for `image` from the registry at `address`."""
-    return f"{address}/{path_of(namespace, image)}:{tagged(image).rpartition(':')[2]}"
+    return f"{address}/{to_repository_path(namespace, image)}:{tagged(image).rpartition(':')[2]}"
 
 
 def plain_name(address: str, name: str) -> str:
@@ -37,11 +37,11 @@ def plain_name(address: str, name: str) -> str:
     path = name.removeprefix(f"{address}/")
     mark = "@" if "@" in path else ":"
     path, _, end = path.partition(mark)
-    found = image_at(path)
+    found = parse_repository_path(path)
     return name if found is None else f"{found[1]}{mark}{end}"
 
 
-def image_at(path: str) -> tuple[str, str] | None:
+def parse_repository_path(path: str) -> tuple[str, str] | None:
     """Split a repository `path` into its namespace and untagged image name; None if it has no namespace."""
     namespace, _, name = path.partition("/")
     if not name:

@@ -9,7 +9,7 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from runtime.network.bulk import BulkPieces, Bytes, Steps, limited, transfer
+from runtime.network.bulk import BulkChunks, Bytes, Steps, transfer, with_idle_timeout
 from runtime.peers.channel import PeerStreams
 from runtime.peers.errors import PeerError
 from runtime.peers.nodes import Service
@@ -17,7 +17,7 @@ from runtime.peers.nodes import Service
 READ_SERVICE = "registry.read"
 SIZE_BYTES = 8
 """Length of the big-endian size header that precedes a blob sent by another node."""
-PIECE_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 20
 PEER_IDLE_S = 30.0
 """Idle timeout while a node sends a blob. A frozen node, or one whose disk hangs, keeps its connections open."""
 
@@ -66,7 +66,7 @@ class LocalFile(AsyncIterator[bytes]):
         self.file = file
 
     async def __anext__(self) -> bytes:
-        piece = await trio.to_thread.run_sync(self.file.read, PIECE_BYTES)
+        piece = await trio.to_thread.run_sync(self.file.read, CHUNK_BYTES)
         if not piece:
             raise StopAsyncIteration
         return piece
@@ -85,7 +85,7 @@ class InMemory(AsyncIterator[bytes]):
         return piece
 
 
-class RemoteBlob(BulkPieces[bytes]):
+class RemoteBlob(BulkChunks[bytes]):
     """Streams a blob from the first of `nodes` that has it. If a node fails, the next one resumes the transfer."""
 
     def __init__(self, digest: str, nodes: Sequence[str], peers: PeerStreams) -> None:
@@ -146,20 +146,20 @@ class RemoteBlob(BulkPieces[bytes]):
         raise StopAsyncIteration
 
     async def pour(self, take: Callable[[Bytes], Steps[None]]) -> None:
-        """Pass each remaining chunk to `take`; see `BulkPieces`. Raises BlobUnavailable."""
+        """Pass each remaining chunk to `take`; see `BulkChunks`. Raises BlobUnavailable."""
         while self._offset < self._size:
             try:
-                await transfer(self._pouring(take))
+                await transfer(self._stream_steps(take))
             except (_Silent, PeerError) as error:
                 self._problems.append(str(error))
             if self._offset < self._size:
                 await self._close()
                 await self.begin(self._offset)
 
-    def _pouring(self, take: Callable[[Bytes], Steps[None]]) -> Steps[None]:
+    def _stream_steps(self, take: Callable[[Bytes], Steps[None]]) -> Steps[None]:
         while self._offset < self._size:
             piece, self._first = self._first, b""
-            piece = piece or (yield from self._receiving())
+            piece = piece or (yield from self._receive_steps())
             if not piece:
                 return
             self._offset += len(piece)
@@ -171,9 +171,9 @@ class RemoteBlob(BulkPieces[bytes]):
             return received
         raise _Silent
 
-    def _receiving(self) -> Steps[bytes]:
+    def _receive_steps(self) -> Steps[bytes]:
         try:
-            received: bytes = yield from limited(self._stream.receiving(), PEER_IDLE_S)
+            received: bytes = yield from with_idle_timeout(self._stream.receiving(), PEER_IDLE_S)
         except trio.TooSlowError:
             # Distinguish this timeout from a timeout in `take`, which uses a different connection.
             raise _Silent from None

@@ -16,7 +16,7 @@ from runtime.registry.content import Content
 from runtime.registry.digests import BlobError
 from runtime.registry.incoming import WRITE_SERVICE, receive_copy
 from runtime.registry.reading import (
-    PIECE_BYTES,
+    CHUNK_BYTES,
     READ_SERVICE,
     READ_SMALL,
     SIZE_BYTES,
@@ -56,12 +56,12 @@ class ContentServer:
         with file, suppress(PeerError):
             await stream.send(file.seek(0, 2).to_bytes(SIZE_BYTES, "big"))
             file.seek(request.offset)
-            await transfer(_sending(file, stream))
+            await transfer(_send_steps(file, stream))
 
     async def _write(self, peer: str, body: Any, stream: PeerStream) -> None:
         await receive_copy(self._content.blobs, stream)
 
 
-def _sending(file: BinaryIO, stream: PeerStream) -> Steps[None]:
-    while piece := file.read(PIECE_BYTES):
+def _send_steps(file: BinaryIO, stream: PeerStream) -> Steps[None]:
+    while piece := file.read(CHUNK_BYTES):
         yield from stream.sending(piece)

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from consensus.model.image import pinned
 from consensus.store.state import State
 from runtime.engine.errors import ImagePullFailed
-from runtime.registry.door import Door
-from runtime.registry.paths import name_at
+from runtime.registry.door import RegistryListener
+from runtime.registry.paths import to_engine_name
 from runtime.tasks.image_pulls import PullSource
 
 
@@ -19,7 +19,7 @@ class ClusterSource:
     registry, or "" if it can.
     """
 
-    def __init__(self, state: Callable[[], State], door: Door, *, obstacle: str) -> None:
+    def __init__(self, state: Callable[[], State], door: RegistryListener, *, obstacle: str) -> None:
         self._state = state
         self._door = door
         self._obstacle = obstacle
@@ -27,7 +27,7 @@ class ClusterSource:
     def name(self, image: str, namespace: str) -> str | None:
         """Return the engine's name for an image in the cluster's registry, or None for any other image."""
         version = self._state().find_held_image(image, namespace)
-        return None if version is None else pinned(name_at(self._door.address, namespace, image), version.digest)
+        return None if version is None else pinned(to_engine_name(self._door.address, namespace, image), version.digest)
 
     def find(self, image: str, namespace: str) -> PullSource | None:
         """Return where to pull `image` for a container in `namespace`, or None if it is not in the registry.

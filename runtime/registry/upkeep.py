@@ -16,23 +16,23 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.container_access import GatewayError
 from runtime.registry import collection
-from runtime.registry.blobs import SPARED_S, DiskTooFull
-from runtime.registry.collection import COPIES, KEPT_S, Copy
+from runtime.registry.blobs import GRACE_PERIOD_S, DiskTooFull
+from runtime.registry.collection import COPIES, REPLACED_RETENTION_S, PendingCopy
 from runtime.registry.content import Content
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
 
 INTERVAL_S = 10.0
 COLLECT_INTERVAL_S = 900.0
 RETRY_S = 1.0
-HAND_OVER_PATIENCE_S = 300.0
+HAND_OVER_TIMEOUT_S = 300.0
 """How long a departing node keeps retrying images that no other node accepts. Copies in progress are completed."""
 RETRY_COPY_S = 300.0
 """Backoff before a rejected image is offered to the same nodes again. There may be thousands of such images."""
 
 
-class RegistryUpkeep:
+class RegistryMaintenance:
     def __init__(
         self,
         node_id: str,
@@ -56,10 +56,10 @@ class RegistryUpkeep:
         """Run until cancelled."""
         await self._caught_up()
         while True:
-            await self.look()
+            await self.check_once()
             await trio.sleep(INTERVAL_S)
 
-    async def look(self) -> None:
+    async def check_once(self) -> None:
         """Run each maintenance step. A failed step is logged and retried next time, without stopping the others."""
         # Delete first, to free space for the copies.
         for part in (self._forget, self._collect_in_time, self._look_at_disk, self._replace_copies):
@@ -71,13 +71,13 @@ class RegistryUpkeep:
     async def hand_over(self) -> None:
         """Copy this node's images to other nodes before it leaves the cluster.
 
-        Retries for up to HAND_OVER_PATIENCE_S, until every image that is complete here is also on another node. Images
+        Retries for up to HAND_OVER_TIMEOUT_S, until every image that is complete here is also on another node. Images
         that no node accepted remain in this node's data directory.
         """
-        end_s = trio.current_time() + HAND_OVER_PATIENCE_S
+        end_s = trio.current_time() + HAND_OVER_TIMEOUT_S
         while True:
             try:
-                await self._copy(collection.handed_over(self._fsm.state, self._node_id))
+                await self._copy(collection.plan_handover(self._fsm.state, self._node_id))
                 if not await self._has_images_to_offer():
                     return
             except (ConsensusError, OSError) as error:
@@ -96,12 +96,12 @@ class RegistryUpkeep:
     async def _forget(self) -> None:
         """Delete unused images from the cluster state, if this node is responsible for that."""
         state, now_s, steps = self._fsm.state, clock.expiry_s(self._now_s()), clock.get_steps()
-        if not (collection.is_first(state, self._node_id) and collection.has_unused(state, now_s, steps)):
+        if not (collection.is_garbage_collector(state, self._node_id) and collection.has_unused(state, now_s, steps)):
             return
         images = list(state.cluster_images.values())
 
         def find() -> dict[str, list[str]]:
-            return collection.unused(images, used_digests(state, {row.namespace for row in images}), now_s, steps)
+            return collection.find_unused(images, used_digests(state, {row.namespace for row in images}), now_s, steps)
 
         unused = await trio.to_thread.run_sync(find)
         if unused:
@@ -111,16 +111,16 @@ class RegistryUpkeep:
         """Copy under-replicated images to more nodes."""
         state, now_s = self._fsm.state, self._now_s()
         waiting = {key: at_s for key, at_s in self._refused_at_s.items() if now_s - at_s < RETRY_COPY_S}
-        copies = await trio.to_thread.run_sync(lambda: list(collection.copies(state, self._node_id, now_s)))
-        refused = await self._copy(copy for copy in copies if _offer(copy) not in waiting)
-        self._refused_at_s = {**waiting, **{_offer(copy): now_s for copy in refused}}
+        copies = await trio.to_thread.run_sync(lambda: list(collection.plan_copies(state, self._node_id, now_s)))
+        refused = await self._copy(copy for copy in copies if _backoff_key(copy) not in waiting)
+        self._refused_at_s = {**waiting, **{_backoff_key(copy): now_s for copy in refused}}
 
-    async def _copy(self, copies: Iterable[Copy]) -> list[Copy]:
+    async def _copy(self, copies: Iterable[PendingCopy]) -> list[PendingCopy]:
         """Copy each image to as many targets as it needs, and return the images that remain under-replicated.
 
         A full node or a lost blob does not affect the other copies. Raises ConsensusError.
         """
-        refused, reasons = list[Copy](), dict[str, str]()
+        refused, reasons = list[PendingCopy](), dict[str, str]()
         for copy in copies:
             holders = copy.holders
             # Nodes that refused an image are probably full.
@@ -141,7 +141,7 @@ class RegistryUpkeep:
             log.warning("images_not_copied", count=len(refused), reasons=reasons)
             if reasons:
                 causes = "; ".join(f"node {node_id}: {reason}" for node_id, reason in sorted(reasons.items()))
-                note_problem("images_not_copied", causes, again_s=RETRY_COPY_S)
+                record_problem("images_not_copied", causes, again_s=RETRY_COPY_S)
         return refused
 
     async def _report(self, holders: list[Holders]) -> None:
@@ -157,7 +157,7 @@ class RegistryUpkeep:
         if not self._fsm.state.cluster_images:
             return
         stored, state = await self._stored(), self._fsm.state
-        found = await trio.to_thread.run_sync(lambda: list(collection.found_again(state, self._node_id, stored)))
+        found = await trio.to_thread.run_sync(lambda: list(collection.reclaim_orphans(state, self._node_id, stored)))
         if found:
             log.info("images_found_again", count=len(found))
             await self._report(found)
@@ -169,7 +169,7 @@ class RegistryUpkeep:
             except GatewayError:
                 stored, state = await self._stored(), self._fsm.state
                 # Images pushed since the first disk scan may have arrived after the second one.
-                gone = collection.without_holder(state, self._node_id, stored)
+                gone = collection.drop_stale_holder(state, self._node_id, stored)
                 if corrected := [each for each in gone if each.digest in missing]:
                     await self._report(corrected)
                 raise
@@ -182,12 +182,12 @@ class RegistryUpkeep:
     async def collect(self) -> None:
         """Remove the blobs that no image on this node needs. Raises OSError."""
         blobs, now_s = self._content.blobs, self._now_s()
-        before_s = now_s - SPARED_S
+        before_s = now_s - GRACE_PERIOD_S
         try:
             await trio.to_thread.run_sync(blobs.require_room, 0)
         except DiskTooFull:
             # The disk is too full for new images, so shorten the grace period. Pushes rarely take longer than this.
-            before_s = now_s - min(SPARED_S, KEPT_S)
+            before_s = now_s - min(GRACE_PERIOD_S, REPLACED_RETENTION_S)
         old = [
             digest
             for digest, kept_at_s in await trio.to_thread.run_sync(lambda: list(blobs.all()))
@@ -202,6 +202,6 @@ class RegistryUpkeep:
         await trio.to_thread.run_sync(blobs.remove_uploads, before_s)
 
 
-def _offer(copy: Copy) -> tuple[str, ...]:
+def _backoff_key(copy: PendingCopy) -> tuple[str, ...]:
     """Return the backoff key for a copy. It includes the targets, so a newly joined node is tried immediately."""
     return (copy.image, copy.digest, *copy.targets)

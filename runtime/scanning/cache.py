@@ -24,9 +24,9 @@ class DatabaseKind(Struct, frozen=True):
 VULNERABILITIES = DatabaseKind("db", "trivy.db")
 JAVA = DatabaseKind("java-db", "trivy-java.db")
 METADATA = "metadata.json"
-HERE = "/proc/self/cwd"
+TRIVY_CWD = "/proc/self/cwd"
 """A path to Trivy's working directory that works even though only root may enter the daemon's data directory."""
-SPARED_BYTES = 2 * 1024**3
+MIN_FREE_BYTES = 2 * 1024**3
 """Disk space that must remain free when an image or the Java database is copied."""
 _ON_DISK = Path("/var/tmp")
 """Unlike /tmp, this is not in memory, and it is usually on the same file system as the data directory."""
@@ -55,12 +55,12 @@ async def open_cache(folder: Path, *, with_java: bool) -> AsyncIterator[Path]:
     cache = Path(await trio.to_thread.run_sync(lambda: tempfile.mkdtemp(prefix=_make_prefix(folder), dir=parent)))
 
     def fill() -> None:
-        (cache / VULNERABILITIES.name).symlink_to(f"{HERE}/../{VULNERABILITIES.name}")
+        (cache / VULNERABILITIES.name).symlink_to(f"{TRIVY_CWD}/../{VULNERABILITIES.name}")
         java = cache / JAVA.name
         java.mkdir()
         (java / METADATA).write_text(_JAVA_METADATA)
         if with_java:
-            _share(folder / JAVA.name / JAVA.file, java / JAVA.file)
+            _share_readable(folder / JAVA.name / JAVA.file, java / JAVA.file)
         else:
             _write_empty_index(java / JAVA.file)
         for path, mode in ((java / METADATA, 0o644), (java, 0o755), (cache, 0o755)):
@@ -86,7 +86,7 @@ def _make_prefix(folder: Path) -> str:
     return f"hivemind-trivy-{hashlib.sha256(bytes(folder.absolute())).hexdigest()[:12]}-"
 
 
-def _share(source: Path, target: Path) -> None:
+def _share_readable(source: Path, target: Path) -> None:
     """Make `source` readable by Trivy at `target`.
 
     When running as root, this uses a hard link or a copy: SQLite resolves symbolic links, and the user `nobody` cannot
@@ -98,7 +98,7 @@ def _share(source: Path, target: Path) -> None:
     try:
         target.hardlink_to(source.resolve())
     except OSError:
-        if shutil.disk_usage(target.parent).free < source.stat().st_size + SPARED_BYTES:
+        if shutil.disk_usage(target.parent).free < source.stat().st_size + MIN_FREE_BYTES:
             raise OSError(f"the disk of {target.parents[2]} is too full for a copy of the Java database") from None
         shutil.copyfile(source, target)
     target.chmod(0o644)

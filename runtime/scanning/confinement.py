@@ -29,8 +29,8 @@ class Confinement(Struct, frozen=True):
     problem: str = ""
 
 
-def nobody() -> tuple[int, int]:
-    """Return the UID and GID of the unprivileged user `nobody`."""
+def get_nobody_ids() -> tuple[int, int]:
+    """Return the UID and GID of the unprivileged user `get_nobody_ids`."""
     try:
         user = pwd.getpwnam("nobody")
     except KeyError:
@@ -38,15 +38,15 @@ def nobody() -> tuple[int, int]:
     return user.pw_uid, user.pw_gid
 
 
-def unprivileged() -> Confinement:
+def wrap_unprivileged() -> Confinement:
     """Return a sandbox that drops root privileges but keeps network access."""
     if os.geteuid() != 0:
         return Confinement()
-    user, group = nobody()
+    user, group = get_nobody_ids()
     return Confinement(options={"user": user, "group": group, "extra_groups": []})
 
 
-async def offline() -> Confinement:
+async def wrap_offline() -> Confinement:
     """Return a sandbox that drops root privileges and, if possible, network access.
 
     Network isolation is unavailable in some containers, where namespaces cannot be created.
@@ -55,7 +55,7 @@ async def offline() -> Confinement:
     if program is None:
         return _with_network("the program unshare of util-linux is missing")
     if os.geteuid() == 0:
-        user, group = map(str, nobody())
+        user, group = map(str, get_nobody_ids())
         rights: tuple[str, ...] = ("--setgid", group, "--setuid", user)
     else:
         rights = ("--user", "--map-root-user")
@@ -71,5 +71,5 @@ async def offline() -> Confinement:
 
 
 def _with_network(problem: str) -> Confinement:
-    known = unprivileged()
+    known = wrap_unprivileged()
     return Confinement(known.prefix, known.options, problem)

@@ -14,7 +14,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from runtime.scanning.cache import JAVA, METADATA, SPARED_BYTES, VULNERABILITIES, DatabaseKind
+from runtime.scanning.cache import JAVA, METADATA, MIN_FREE_BYTES, VULNERABILITIES, DatabaseKind
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 from runtime.scanning.trivy import Trivy
 
@@ -25,7 +25,7 @@ RETRY_S = 3600.0
 """Minimum interval between downloads while an old database is still usable. A lagging mirror serves a database that is
 already due for an update.
 """
-OLD_DAYS = 3
+STALE_AFTER_DAYS = 3
 """Age at which the vulnerability database triggers a warning. New versions are published several times a day."""
 
 
@@ -90,11 +90,11 @@ class _Database:
     async def _download(self) -> None:
         self._problem = ""
         try:
-            async with self._trivy.workplace() as place:
+            async with self._trivy.work_directory() as place:
                 if (await trio.to_thread.run_sync(shutil.disk_usage, place)).free < self._needed_bytes:
                     raise OSError(f"its download needs {self._needed_bytes >> 30} GiB of free disk space")
                 await self._trivy.download(place, self._kind, self._repository, timeout_s=self._timeout_s)
-                await trio.to_thread.run_sync(self._take, place / self._kind.name)
+                await trio.to_thread.run_sync(self._install, place / self._kind.name)
         except (ImageNotScanned, OSError) as error:
             self._problem = str(error)
             log.warning(f"{self._event}_not_updated", reason=self._problem)
@@ -104,7 +104,7 @@ class _Database:
     def _event(self) -> str:
         return self._title.lower().replace(" ", "_")
 
-    def _take(self, source: Path) -> None:
+    def _install(self, source: Path) -> None:
         self.folder.mkdir(mode=0o755, exist_ok=True)
         for name in (self._kind.file, METADATA):
             if os.geteuid() == 0:
@@ -137,7 +137,7 @@ class VulnerabilityDatabase(_Database):
         """A warning that the database is outdated, so results may be incomplete; "" if it is recent."""
         updated_at_s = self.updated_at_s
         days = 0 if updated_at_s is None else int((self._now_s() - updated_at_s) // 86400)
-        if days < OLD_DAYS:
+        if days < STALE_AFTER_DAYS:
             return ""
         reason = f": {self._problem}" if self._problem else ""
         return f"the vulnerability database is {days} days old{reason}"
@@ -169,7 +169,7 @@ class JavaDatabase(_Database):
     _timeout_s = 1800.0
     _retry_s = 86400.0
     _retry_without_s = 300.0
-    _needed_bytes = 3 * 1024**3 + SPARED_BYTES
+    _needed_bytes = 3 * 1024**3 + MIN_FREE_BYTES
 
     @property
     def warning(self) -> str:

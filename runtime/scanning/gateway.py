@@ -18,12 +18,12 @@ from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameReader, send_frame
 from runtime.peers.nodes import Nodes, Service
-from runtime.peers.pieces import Piece, ReceivedPieces, send_pieces
+from runtime.peers.pieces import Chunk, ReceivedChunks, send_chunks
 from runtime.peers.responses import GATEWAY_ERRORS
 from runtime.scanning.messages import ScannerMissing, ScanReport, ScanRequest
-from runtime.scanning.node import READ_TIMEOUT_S, NodeScans, Offer
+from runtime.scanning.node import READ_TIMEOUT_S, NodeScans, ScanCapability
 
-OFFER = Service("scan.offer", ScanRequest, Offer, timeout_s=5.0)
+OFFER = Service("scan.offer", ScanRequest, ScanCapability, timeout_s=5.0)
 SCAN = Service("scan.scan", ScanRequest, ScanReport, timeout_s=4 * READ_TIMEOUT_S)
 ARCHIVE_SERVICE = "scan.archive"
 
@@ -52,19 +52,19 @@ class ScanGateway:
             # A node that has the image need not pull it.
             offers.update(await self._offers(request))
         is_held = self._fsm.state.find_held_image(image, namespace) is not None
-        node_id, source = _chosen(offers, in_registry=is_held or bool(digest_in(image)))
+        node_id, source = _choose_nodes(offers, in_registry=is_held or bool(digest_in(image)))
         if source:
             request = replace(request, source=source, image_id=offers[source].image_id)
         return await self._nodes.call(node_id, SCAN, request)
 
-    async def _offers(self, request: ScanRequest) -> dict[str, Offer]:
-        offers: dict[str, Offer] = {}
+    async def _offers(self, request: ScanRequest) -> dict[str, ScanCapability]:
+        offers: dict[str, ScanCapability] = {}
 
         async def ask(node_id: str) -> None:
             try:
                 offers[node_id] = await self._nodes.call(node_id, OFFER, request)
             except GatewayError as error:
-                offers[node_id] = Offer(False, str(error), "")
+                offers[node_id] = ScanCapability(False, str(error), "")
 
         async with trio.open_nursery() as nursery:
             for node in self._fsm.state.nodes.values():
@@ -77,18 +77,18 @@ class ScanGateway:
         """Stream an image's archive from another node."""
         with GATEWAY_ERRORS.translate(node_id, decodes=False):
             async with self._nodes.open_stream(node_id, ARCHIVE_SERVICE, request) as stream:
-                yield ReceivedPieces(node_id, FrameReader(stream), GATEWAY_ERRORS, EngineTrouble)
+                yield ReceivedChunks(node_id, FrameReader(stream), GATEWAY_ERRORS, EngineTrouble)
 
     async def _send_archive(self, peer: str, body: Any, stream: PeerStream) -> None:
         with suppress(PeerError):
             try:
                 async with self._local.archive(msgspec.convert(body, ScanRequest)) as pieces:
-                    await send_pieces(stream, pieces)
+                    await send_chunks(stream, pieces)
             except GatewayError as error:
-                await send_frame(stream, Piece(problem=str(error)))
+                await send_frame(stream, Chunk(problem=str(error)))
 
 
-def _chosen(offers: dict[str, Offer], *, in_registry: bool) -> tuple[str, str]:
+def _choose_nodes(offers: dict[str, ScanCapability], *, in_registry: bool) -> tuple[str, str]:
     """Return the node that should scan, and the node that supplies the image ("" if none is needed).
 
     The first entry of `offers` is this node. Raises ScannerMissing if no node can scan.

@@ -21,27 +21,27 @@ from consensus.replica.proposer import Proposer
 from runtime.container_access import EngineTrouble, GatewayError
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, ImageNotFound, InvalidSpec, RegistryRefused
-from runtime.scanning.cache import SPARED_BYTES
+from runtime.scanning.cache import MIN_FREE_BYTES
 from runtime.scanning.database import JavaDatabase, VulnerabilityDatabase
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest
 from runtime.scanning.packages import PackageList, PackageLists
 from runtime.scanning.report import read_report
 from runtime.scanning.trivy import Trivy
-from runtime.supervision.containment import contain, explain
+from runtime.supervision.containment import explain, report_error
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 
 READ_TIMEOUT_S = 900.0
 """Timeout for listing an image's packages. Most take 2.5 s; a 10 GB image on a slow disk takes minutes."""
 MATCH_TIMEOUT_S = 300.0
-CHECKED_BYTES = 256 * 1024**2
+DISK_CHECK_INTERVAL_BYTES = 256 * 1024**2
 """How many bytes of an image are copied between checks of free disk space."""
 _ARCHIVE = "image.tar"
-Pieces = AbstractAsyncContextManager[AsyncIterator[bytes]]
-Fetch = Callable[[str, ScanRequest], Pieces]
+ChunkStream = AbstractAsyncContextManager[AsyncIterator[bytes]]
+Fetch = Callable[[str, ScanRequest], ChunkStream]
 """A function of `(node, request)` that streams the image's archive from that node. Raises GatewayErrors."""
 
 
-class Offer(Struct, frozen=True):
+class ScanCapability(Struct, frozen=True):
     """A node's ability to scan an image: whether it can, the reason if not, and the image's ID if present."""
 
     able: bool
@@ -110,15 +110,15 @@ class NodeScans:
             return str(error)
         return self._database.obstacle
 
-    async def offer(self, request: ScanRequest) -> Offer:
+    async def offer(self, request: ScanRequest) -> ScanCapability:
         obstacle = self.obstacle
         if self._engine.name == "process":
-            return Offer(False, obstacle, "")
+            return ScanCapability(False, obstacle, "")
         try:
             found = await self._engine.ensure_image(self._name(request), policy="never")
         except EngineError:
-            return Offer(not obstacle, obstacle, "")
-        return Offer(not obstacle, obstacle, found.image_id)
+            return ScanCapability(not obstacle, obstacle, "")
+        return ScanCapability(not obstacle, obstacle, found.image_id)
 
     async def scan(self, request: ScanRequest) -> ScanReport:
         """Scan an image and record the result. Raises ScannerMissing, ImageNotScanned, EngineTrouble."""
@@ -128,7 +128,7 @@ class NodeScans:
         scan = self._scans.get(request)
         if scan is None:
             scan = self._scans[request] = _Scan()
-            self._nursery.start_soon(self._carry_out, request, scan)
+            self._nursery.start_soon(self._run_scan, request, scan)
         await scan.done.wait()
         if isinstance(scan.result, ScanReport):
             return scan.result
@@ -136,7 +136,7 @@ class NodeScans:
             raise ImageNotScanned(f"the scan of image {request.image} was interrupted")
         raise type(scan.result)(*scan.result.args) from scan.result
 
-    async def _carry_out(self, request: ScanRequest, scan: _Scan) -> None:
+    async def _run_scan(self, request: ScanRequest, scan: _Scan) -> None:
         try:
             scan.result = await self._scan(request)
         except GatewayError as error:
@@ -145,7 +145,7 @@ class NodeScans:
             scan.result = ImageNotScanned(f"image {request.image} cannot be scanned: {error}")
         except Exception as error:
             scan.result = ImageNotScanned(f"image {request.image} cannot be scanned: {explain(error)}")
-            contain(f"image {request.image}", error)
+            report_error(f"image {request.image}", error)
         finally:
             del self._scans[request]
             scan.done.set()
@@ -154,7 +154,7 @@ class NodeScans:
         _ = self._trivy.path
         data_updated_at_s = await self._database.ensure()
         packages, java_problem = await self._list_packages(request)
-        async with self._trivy.workplace() as place:
+        async with self._trivy.work_directory() as place:
             report = read_report(await self._trivy.match(place, packages.document, timeout_s=MATCH_TIMEOUT_S))
         result = ImageScan(
             key=scan_key(request.image),
@@ -218,7 +218,7 @@ class NodeScans:
             packages = known or await self._read(self.fetch(request.source, request), first_read_at_s)
             await self._lists.put(request.image_id, packages)
             return packages
-        with _translated(request.image):
+        with _translate_errors(request.image):
             image = await self._pulls.ensure(
                 ImageRequest(request.image, request.namespace, by_user=True), lambda _: None
             )
@@ -229,14 +229,14 @@ class NodeScans:
         await self._lists.put(key, packages)
         return packages
 
-    async def _read(self, archive: Pieces, first_read_at_s: float) -> PackageList:
-        async with self._one_at_a_time, self._trivy.workplace() as place:
+    async def _read(self, archive: ChunkStream, first_read_at_s: float) -> PackageList:
+        async with self._one_at_a_time, self._trivy.work_directory() as place:
             async with archive as pieces, await trio.open_file(place / _ARCHIVE, "wb") as file:
-                unchecked = CHECKED_BYTES
+                unchecked = DISK_CHECK_INTERVAL_BYTES
                 async for piece in pieces:
                     unchecked += len(piece)
-                    if unchecked >= CHECKED_BYTES:
-                        await self._check_room(place)
+                    if unchecked >= DISK_CHECK_INTERVAL_BYTES:
+                        await self._check_free_space(place)
                         unchecked = 0
                     await file.write(piece)
             # Trivy must be able to read this file, but not the daemon's other files.
@@ -252,23 +252,23 @@ class NodeScans:
             first_read_at_s=first_read_at_s,
         )
 
-    async def _check_room(self, place: Path) -> None:
+    async def _check_free_space(self, place: Path) -> None:
         """Raise ScannerMissing if copying the image has left too little free disk space."""
         free = (await trio.to_thread.run_sync(shutil.disk_usage, place)).free
-        if free < SPARED_BYTES:
+        if free < MIN_FREE_BYTES:
             raise ScannerMissing(f"the disk of {self._node_id} is too full for a copy of the image")
 
     @asynccontextmanager
     async def archive(self, request: ScanRequest) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream a local image's archive to the node that will scan it. Raises EngineTrouble."""
-        with _translated(request.image):
+        with _translate_errors(request.image):
             found = await self._engine.ensure_image(self._name(request), policy="never")
             async with self._engine.export_image(found.image_id) as pieces:
                 yield pieces
 
 
 @contextmanager
-def _translated(image: str) -> Iterator[None]:
+def _translate_errors(image: str) -> Iterator[None]:
     try:
         yield
     except (ImageNotFound, RegistryRefused, InvalidSpec) as error:

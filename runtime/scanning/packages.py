@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from runtime.folders import read_entries
 
-KEPT = 500
+MAX_CACHED_LISTS = 500
 """Maximum number of cached lists. Each takes about 20 to 200 KB."""
 
 
@@ -71,7 +71,7 @@ class PackageLists:
             new.write_bytes(zlib.compress(msgspec.msgpack.encode(packages)))
             new.replace(self._path(key))
             lists = sorted(read_entries(self._folder.iterdir(), os.path.getmtime), key=lambda each: -each[1])
-            for old, _ in lists[KEPT:]:
+            for old, _ in lists[MAX_CACHED_LISTS:]:
                 old.unlink(missing_ok=True)
 
         await trio.to_thread.run_sync(write)

@@ -28,7 +28,7 @@ from runtime.scanning.node import NodeScans
 log = structlog.get_logger()
 
 INTERVAL_S = 60.0
-PATIENCE_S = 3600.0
+TAKEOVER_AFTER_S = 3600.0
 """How long scanning an image is left to the nodes that run it. After that, they are assumed to lack a scanner, and
 another node pulls the image.
 """
@@ -59,7 +59,7 @@ def running_images(state: State, node_id: str) -> dict[str, RunningImage]:
     return found
 
 
-def due(
+def find_due_images(
     state: State,
     images: Mapping[str, RunningImage],
     node_id: str,
@@ -71,13 +71,15 @@ def due(
     for key, running in sorted(images.items()):
         scan = state.image_scans.get(key)
         if scan is None:
-            if running.here or (digest_in(running.image) and waited_s(key) >= PATIENCE_S):
+            if running.here or (digest_in(running.image) and waited_s(key) >= TAKEOVER_AFTER_S):
                 yield running
-        elif scan.data_updated_at_s < data_updated_at_s and (scan.node_id == node_id or _is_away(state, scan)):
+        elif scan.data_updated_at_s < data_updated_at_s and (
+            scan.node_id == node_id or _is_scanner_unreachable(state, scan)
+        ):
             yield running
 
 
-def _is_away(state: State, scan: ImageScan) -> bool:
+def _is_scanner_unreachable(state: State, scan: ImageScan) -> bool:
     node = state.nodes.get(scan.node_id)
     return node is None or node.status is not NodeStatus.READY
 
@@ -105,11 +107,11 @@ class RunningScans:
         while True:
             await trio.sleep(INTERVAL_S)
             try:
-                await self.look()
+                await self.check_once()
             except ScannerMissing as error:
                 log.debug("running_images_not_scanned", reason=str(error))
 
-    async def look(self) -> None:
+    async def check_once(self) -> None:
         """Scan the images that are due, one at a time. Raises ScannerMissing."""
         if self._fsm.state.feature_level < get_first_level(ImageScan) or self._scans.obstacle:
             return
@@ -121,7 +123,7 @@ class RunningScans:
             key: self._unscanned_since_s.get(key, now_s) for key in images if key not in state.image_scans
         }
         data_updated_at_s = await self._database.ensure()
-        for running in due(
+        for running in find_due_images(
             state,
             images,
             self._node_id,

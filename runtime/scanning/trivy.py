@@ -1,7 +1,7 @@
 """Runs the Trivy scanner on local files, without the engine's socket or the daemon's privileges.
 
-Trivy parses untrusted images. It therefore runs as `nobody` if the daemon is root, in its own directory, with time and
-memory limits, and at low priority. Only database downloads have network access.
+Trivy parses untrusted images. It therefore runs as `get_nobody_ids` if the daemon is root, in its own directory, with
+time and memory limits, and at low priority. Only database downloads have network access.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from typing import IO, Any
 import trio
 
 from runtime import oom_scores
-from runtime.scanning.cache import HERE, DatabaseKind, open_cache, remove_caches
-from runtime.scanning.confinement import Confinement, nobody, offline, unprivileged
+from runtime.scanning.cache import TRIVY_CWD, DatabaseKind, open_cache, remove_caches
+from runtime.scanning.confinement import Confinement, get_nobody_ids, wrap_offline, wrap_unprivileged
 from runtime.scanning.log import find_reason, find_unidentified
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 
@@ -26,14 +26,14 @@ MEMORY_LIMIT_KB = 8 * 1024 * 1024
 """Address space limit. Trivy memory-maps its 1 GiB database, and holds the package files of one layer."""
 _SOFT_MEMORY_LIMIT = "2GiB"
 _NO_UPDATES = ("--skip-db-update", "--skip-java-db-update", "--cache-backend", "memory")
-_END_BYTES = 64 * 1024
+_LOG_TAIL_BYTES = 64 * 1024
 """How much of the end of the log is searched for the reason of a failure."""
 _GRACE_S = 60.0
 """Margin by which Trivy's own timeout (5 minutes by default) is set to exceed ours."""
-_PLACE = "work-"
+_WORK_DIR_PREFIX = "work-"
 _PROXIES = ("HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "SSL_CERT_FILE", "SSL_CERT_DIR")
-_LIMITED = 'ulimit -v "$0" && exec nice -n 5 "$@"'
-_INSTALL = "install Trivy (https://trivy.dev) on a node, in the daemon's PATH or where its setting `trivy` says"
+_LIMITS_SCRIPT = 'ulimit -v "$0" && exec nice -n 5 "$@"'
+_INSTALL_HINT = "install Trivy (https://trivy.dev) on a node, in the daemon's PATH or where its setting `trivy` says"
 
 
 class Trivy:
@@ -63,7 +63,7 @@ class Trivy:
         """
         path = None if self._program is None else shutil.which(self._program)
         if path is None:
-            raise ScannerMissing(_INSTALL)
+            raise ScannerMissing(_INSTALL_HINT)
         return os.path.abspath(path)
 
     async def clean(self) -> None:
@@ -71,20 +71,20 @@ class Trivy:
 
         def remove() -> None:
             remove_caches(self.folder)
-            for place in self.folder.glob(f"{_PLACE}*"):
+            for place in self.folder.glob(f"{_WORK_DIR_PREFIX}*"):
                 shutil.rmtree(place, ignore_errors=True)
 
         await trio.to_thread.run_sync(remove)
 
     @asynccontextmanager
-    async def workplace(self) -> AsyncIterator[Path]:
+    async def work_directory(self) -> AsyncIterator[Path]:
         """Yield a temporary directory on the node's disk that only Trivy and the daemon can read."""
 
         def make() -> Path:
             self.folder.mkdir(mode=0o755, exist_ok=True)
-            place = Path(tempfile.mkdtemp(prefix=_PLACE, dir=self.folder))
+            place = Path(tempfile.mkdtemp(prefix=_WORK_DIR_PREFIX, dir=self.folder))
             if os.geteuid() == 0:
-                os.chown(place, *nobody())
+                os.chown(place, *get_nobody_ids())
             return place
 
         place = await trio.to_thread.run_sync(make)
@@ -122,8 +122,8 @@ class Trivy:
         """Download a database to its folder in `place`. Raises ScannerMissing, ImageNotScanned."""
         where = () if repository is None else (f"--{kind.name}-repository", repository)
         environment = {name: os.environ[name] for name in (*_PROXIES, *map(str.lower, _PROXIES)) if name in os.environ}
-        arguments = ("--cache-dir", HERE, "image", f"--download-{kind.name}-only", "--no-progress", *where)
-        await self._run(place, arguments, unprivileged(), environment, None, timeout_s=timeout_s)
+        arguments = ("--cache-dir", TRIVY_CWD, "image", f"--download-{kind.name}-only", "--no-progress", *where)
+        await self._run(place, arguments, wrap_unprivileged(), environment, None, timeout_s=timeout_s)
 
     async def _report(
         self,
@@ -135,7 +135,7 @@ class Trivy:
         timeout_s: float,
     ) -> bytes:
         if self._offline is None or self._offline.problem:
-            self._offline = await offline()
+            self._offline = await wrap_offline()
         async with open_cache(self.folder, with_java=java) as cache:
             whole = ("--cache-dir", str(cache), *arguments, *_NO_UPDATES, "--output", "report")
             await self._run(place, whole, self._offline, {}, log, timeout_s=timeout_s)
@@ -153,12 +153,12 @@ class Trivy:
     ) -> None:
         """Run Trivy, writing its log to the file `log` if given. Use `log` when the output may be long."""
         arguments = (*arguments, "--timeout", f"{timeout_s + _GRACE_S:.0f}s")
-        command = [*confinement.prefix, "/bin/sh", "-c", _LIMITED, str(MEMORY_LIMIT_KB), self.path, *arguments]
+        command = [*confinement.prefix, "/bin/sh", "-c", _LIMITS_SCRIPT, str(MEMORY_LIMIT_KB), self.path, *arguments]
         environment = {
             **more,
             "PATH": "/usr/bin:/bin",
-            "HOME": HERE,
-            "TMPDIR": HERE,
+            "HOME": TRIVY_CWD,
+            "TMPDIR": TRIVY_CWD,
             "GOMAXPROCS": "1",
             "GOMEMLIMIT": _SOFT_MEMORY_LIMIT,
             "TRIVY_SKIP_VERSION_CHECK": "true",
@@ -182,7 +182,7 @@ class Trivy:
 
 
 def _read_end(log: IO[bytes]) -> str:
-    log.seek(max(0, log.seek(0, os.SEEK_END) - _END_BYTES))
+    log.seek(max(0, log.seek(0, os.SEEK_END) - _LOG_TAIL_BYTES))
     return log.read().decode(errors="replace")
 
 

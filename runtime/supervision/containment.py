@@ -30,19 +30,19 @@ class FailureSink(Protocol):
         """Clear the error of a unit that works again or no longer exists."""
 
 
-current_part: ContextVar[FailureSink | None] = ContextVar("current_part", default=None)
+current_component: ContextVar[FailureSink | None] = ContextVar("current_part", default=None)
 
 
-def contain(unit: str, error: BaseException, *, lasting: bool = False) -> None:
+def report_error(unit: str, error: BaseException, *, lasting: bool = False) -> None:
     """Report a caught error to the current component. Outside any component, re-raise it."""
-    part = current_part.get()
+    part = current_component.get()
     if part is None:
         raise error
     part.add(unit, error, lasting=lasting)
 
 
 @contextmanager
-def contained(unit: str) -> Iterator[None]:
+def catch_and_report(unit: str) -> Iterator[None]:
     """Catch and report any error in the block, and continue after it.
 
     Use this for work that is done only once, or that is repeated anyway.
@@ -50,7 +50,7 @@ def contained(unit: str) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        contain(unit, error)
+        report_error(unit, error)
 
 
 def collect(kind: str, names: Iterable[str], make: Callable[[str], Iterable[T]]) -> list[T]:
@@ -63,7 +63,7 @@ def collect(kind: str, names: Iterable[str], make: Callable[[str], Iterable[T]])
         try:
             items += list(make(name))
         except Exception as error:
-            contain(f"{kind} {name}", error)
+            report_error(f"{kind} {name}", error)
     return items
 
 
@@ -78,7 +78,7 @@ def leave_out_failing(kind: str, names: Iterable[str], work: Callable[[Sequence[
         return work(names)
     except Exception:
         # The search below raises the error again, and reports it with the name that causes it.
-        if current_part.get() is None:
+        if current_component.get() is None:
             raise
 
     def find_working(some: list[str]) -> list[str]:
@@ -87,7 +87,7 @@ def leave_out_failing(kind: str, names: Iterable[str], work: Callable[[Sequence[
         except Exception as error:
             if len(some) > 1:
                 return find_working(some[: len(some) // 2]) + find_working(some[len(some) // 2 :])
-            contain(f"{kind} {some[0]}", error)
+            report_error(f"{kind} {some[0]}", error)
             return []
         return some
 
@@ -95,7 +95,7 @@ def leave_out_failing(kind: str, names: Iterable[str], work: Callable[[Sequence[
     return work(find_working(names))
 
 
-class _Noting:
+class _RecordingSink:
     """A `FailureSink` that forwards errors to a component, and collects the names of the failed units."""
 
     def __init__(self, part: FailureSink, units: set[str]) -> None:
@@ -111,17 +111,17 @@ class _Noting:
 
 
 @contextmanager
-def note_failures() -> Iterator[set[str]]:
+def collect_failed_units() -> Iterator[set[str]]:
     """Yield a set that collects the units whose errors are reported inside the block, so a loop can retry them."""
-    part, units = current_part.get(), set[str]()
-    token = current_part.set(None if part is None else _Noting(part, units))
+    part, units = current_component.get(), set[str]()
+    token = current_component.set(None if part is None else _RecordingSink(part, units))
     try:
         yield units
     finally:
-        current_part.reset(token)
+        current_component.reset(token)
 
 
-class Units:
+class UnitErrorBoundary:
     """An error boundary for work that runs only when its object changes. Errors stay visible until it succeeds.
 
     Attributes:
@@ -139,11 +139,11 @@ class Units:
             yield
         except Exception as error:
             self.failed.add(name)
-            contain(f"{self._kind} {name}", error, lasting=True)
+            report_error(f"{self._kind} {name}", error, lasting=True)
         else:
             if name in self.failed:
                 self.failed.remove(name)
-                if (part := current_part.get()) is not None:
+                if (part := current_component.get()) is not None:
                     part.clear(f"{self._kind} {name}")
 
 

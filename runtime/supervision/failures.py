@@ -49,10 +49,10 @@ class Failures:
         self._token = trio.lowlevel.current_trio_token()
         self.counts: Counter[str] = Counter()
 
-    def open_part(self, part: str) -> PartFailures:
+    def open_component(self, part: str) -> ComponentFailures:
         """Return the sink through which a component reports its errors."""
         self.counts[part] += 0
-        return PartFailures(self, part, self._token)
+        return ComponentFailures(self, part, self._token)
 
     def list_current(self) -> dict[str, list[Failure]]:
         """Return the current failures by component, sorted by component and unit name."""
@@ -98,7 +98,7 @@ class Failures:
             self.clear(part, unit)
 
 
-class PartFailures:
+class ComponentFailures:
     """The `FailureSink` of one component. It is thread-safe, because it does the recording in the event loop."""
 
     def __init__(self, failures: Failures, part: str, token: trio.lowlevel.TrioToken) -> None:

@@ -1,8 +1,8 @@
 """Tracks expected failures that the daemon retries, and that need an operator if they persist.
 
-Code calls `note_problem` after each failed attempt, with the event name that it logs. Once attempts have been failing
-for `LASTING_S`, the node raises an alert. A problem expires when it is no longer reported, so a deleted object leaves
-none behind.
+Code calls `record_problem` after each failed attempt, with the event name that it logs. Once attempts have been failing
+for `PERSISTENT_AFTER_S`, the node raises an alert. A problem expires when it is no longer reported, so a deleted object
+leaves none behind.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from contextvars import ContextVar
 import trio
 from msgspec import Struct
 
-LASTING_S = 300.0
+PERSISTENT_AFTER_S = 300.0
 """How long a problem must persist to raise an alert. Longer than restarts, elections and overload delays."""
 _ATTEMPT_S = 120.0
 """The time allowed for one attempt, excluding the delay before it."""
@@ -82,8 +82,8 @@ class Problems:
         if entry is None or entry.until_s <= now_s:
             entry = self._entries[event, subject] = _Entry(now_s)
         entry.reason, entry.until_s = reason, now_s + 2 * again_s + _ATTEMPT_S
-        if again_s == math.inf or now_s >= entry.since_s + LASTING_S:
-            entry.lasting_at_s = entry.since_s + LASTING_S
+        if again_s == math.inf or now_s >= entry.since_s + PERSISTENT_AFTER_S:
+            entry.lasting_at_s = entry.since_s + PERSISTENT_AFTER_S
         self._has_entries.set()
 
     def end(self, event: str, subject: str) -> None:
@@ -108,7 +108,7 @@ class Problems:
 current_problems: ContextVar[Problems | None] = ContextVar("current_problems", default=None)
 
 
-def note_problem(event: str, reason: str, *, subject: str = "", again_s: float = 0.0) -> None:
+def record_problem(event: str, reason: str, *, subject: str = "", again_s: float = 0.0) -> None:
     """Record a failed attempt. Call this in the event loop. `reason` is shown to users and alert receivers.
 
     Args:

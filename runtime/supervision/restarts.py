@@ -8,7 +8,7 @@ from typing import Any
 import trio
 
 from runtime.backoff import Backoff
-from runtime.supervision.containment import contain, current_part
+from runtime.supervision.containment import current_component, report_error
 
 FIRST_PAUSE_S = 0.5
 LAST_PAUSE_S = 30.0
@@ -30,7 +30,7 @@ async def keep_running(unit: str, run: Callable[[], Awaitable[object]]) -> None:
             try:
                 await run()
             except Exception as error:
-                contain(unit, error)
+                report_error(unit, error)
             else:
                 return
             has_failed = True
@@ -38,7 +38,7 @@ async def keep_running(unit: str, run: Callable[[], Awaitable[object]]) -> None:
                 pauses.reset()
             await trio.sleep(pauses.next_s())
     except trio.Cancelled:
-        if has_failed and (part := current_part.get()) is not None:
+        if has_failed and (part := current_component.get()) is not None:
             part.clear(unit)
         raise
 

@@ -8,12 +8,12 @@ from inspect import signature
 import trio
 from msgspec import Struct
 
-from runtime.supervision.containment import current_part
+from runtime.supervision.containment import current_component
 from runtime.supervision.failures import Failures
 from runtime.supervision.restarts import StartSignal, keep_running
 
 
-class Part(Struct, frozen=True):
+class Component(Struct, frozen=True):
     """A component: a supervised task that runs for the daemon's whole lifetime.
 
     Attributes:
@@ -38,7 +38,7 @@ class Supervisor:
         self._failures = failures
         self._safe_mode = safe_mode
 
-    async def start(self, parts: Iterable[Part]) -> None:
+    async def start(self, parts: Iterable[Component]) -> None:
         """Start the components in order."""
         for part in parts:
             if not (part.optional and self._safe_mode):
@@ -46,8 +46,8 @@ class Supervisor:
                 self._nursery.start_soon(self._supervise, part, started, name=part.name)
                 await started.wait()
 
-    async def _supervise(self, part: Part, started: trio.Event) -> None:
-        current_part.set(self._failures.open_part(part.name))
+    async def _supervise(self, part: Component, started: trio.Event) -> None:
+        current_component.set(self._failures.open_component(part.name))
 
         async def attempt() -> None:
             try:
@@ -62,7 +62,7 @@ class Supervisor:
 
         await keep_running("", attempt)
 
-    async def _run(self, part: Part, started: trio.Event) -> None:
+    async def _run(self, part: Component, started: trio.Event) -> None:
         if "task_status" in signature(part.run).parameters:
             await part.run(task_status=StartSignal(started.set))
         else:

@@ -21,12 +21,12 @@ from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from runtime import labels
-from runtime.databases.settings import SWITCH
+from runtime.databases.settings import MARKER_DIRECTORY
 from runtime.engine.base import (
-    OF_CONTAINER,
+    CONTAINER_MODE_PREFIX,
     ContainerPort,
     ContainerSpec,
-    ImageCheck,
+    ImageHealthCheck,
     ImageRef,
     LogRotation,
     Mount,
@@ -38,7 +38,7 @@ from runtime.network.overlay.attachment import Attachment
 from runtime.volumes.mounts import container_mounts
 
 _REFERENCE = re.compile(r"\$\(([A-Za-z_][A-Za-z0-9_]*)\)")
-_NO_SEARCH, _LARGE_ANSWERS = ".", "edns0"
+_NO_SEARCH, _EDNS0 = ".", "edns0"
 
 
 class Replica(Struct, frozen=True, kw_only=True):
@@ -97,9 +97,13 @@ def container_spec(
     own = ContainerSpec(
         name=name if container is spec else f"{name}.{container.name}",
         image=pinned(container.image, container.image_digest),
-        command=_with_facts(command, facts),
-        args=_with_facts(args, facts),
-        env={**_run_env(task), **facts, **{name: _with_fact(text, facts) for name, text in container.env.items()}},
+        command=_expand_words(command, facts),
+        args=_expand_words(args, facts),
+        env={
+            **_run_env(task),
+            **facts,
+            **{name: _expand_references(text, facts) for name, text in container.env.items()},
+        },
         labels={
             # Users must not set this label, because the node reads the file that it names.
             **{name: text for name, text in spec.labels.items() if name != labels.SECRET_VARIABLES},
@@ -155,9 +159,13 @@ def container_spec(
     if container is spec:
         own = msgspec.structs.replace(own, ports=_ports(spec))
         if spec.database is not None:
-            switch = Mount(kind="tmpfs", source="", target=SWITCH, size_bytes=4096, mode=0o555)
+            switch = Mount(kind="tmpfs", source="", target=MARKER_DIRECTORY, size_bytes=4096, mode=0o555)
             own = msgspec.structs.replace(own, mounts=(*own.mounts, switch))
-    return msgspec.structs.replace(own, network=f"{OF_CONTAINER}{joins}") if joins else _connected(own, replica)
+    return (
+        msgspec.structs.replace(own, network=f"{CONTAINER_MODE_PREFIX}{joins}")
+        if joins
+        else _with_network(own, replica)
+    )
 
 
 def _find_cdi_devices(replica: Replica, container: AppSpec | SideContainer) -> tuple[str, ...]:
@@ -191,7 +199,7 @@ def _ports(spec: AppSpec) -> tuple[ContainerPort, ...]:
     )
 
 
-def _connected(container: ContainerSpec, replica: Replica) -> ContainerSpec:
+def _with_network(container: ContainerSpec, replica: Replica) -> ContainerSpec:
     """Return `container` with its replica's network, DNS and hostname settings."""
     spec, attachment = replica.spec, replica.attachment
     resolvers = () if attachment is None or spec.network_mode == "none" else attachment.resolvers
@@ -200,7 +208,7 @@ def _connected(container: ContainerSpec, replica: Replica) -> ContainerSpec:
         # Hivemind's resolvers apply the machine's search domains. If the container applied them, its C library might
         # try them before the cluster's own names. The machine's options are not copied either: with `ndots`, Docker's
         # own resolver would return an empty response for names without a dot.
-        search, options = search or (_NO_SEARCH,), (_LARGE_ANSWERS, *options)
+        search, options = search or (_NO_SEARCH,), (_EDNS0, *options)
     return msgspec.structs.replace(
         container,
         network=spec.network_mode or (None if attachment is None else attachment.network),
@@ -217,11 +225,11 @@ def read_image_ports(container_labels: Mapping[str, str]) -> frozenset[int]:
     return frozenset(map(int, re.findall(r"\b[0-9]{1,5}\b", container_labels.get(labels.IMAGE_PORTS, ""))))
 
 
-def image_check(container_labels: Mapping[str, str]) -> ImageCheck | None:
+def image_check(container_labels: Mapping[str, str]) -> ImageHealthCheck | None:
     """Return the image's health check that `container_spec` stored in the labels, or None."""
     written = container_labels.get(labels.IMAGE_CHECK)
     try:
-        return None if written is None else msgspec.json.decode(written, type=ImageCheck)
+        return None if written is None else msgspec.json.decode(written, type=ImageHealthCheck)
     except msgspec.DecodeError:
         return None  # The user set a label of this name.
 
@@ -231,11 +239,11 @@ def _run_env(task: Task) -> dict[str, str]:
     return {"HIVEMIND_RUN": task.run, "HIVEMIND_RUN_INDEX": str(task.slot - 1)} if task.run else {}
 
 
-def _with_facts(words: tuple[str, ...] | None, facts: Mapping[str, str]) -> tuple[str, ...] | None:
-    return None if words is None else tuple(_with_fact(word, facts) for word in words)
+def _expand_words(words: tuple[str, ...] | None, facts: Mapping[str, str]) -> tuple[str, ...] | None:
+    return None if words is None else tuple(_expand_references(word, facts) for word in words)
 
 
-def _with_fact(text: str, facts: Mapping[str, str]) -> str:
+def _expand_references(text: str, facts: Mapping[str, str]) -> str:
     """Expand ``$(NAME)`` references in `text` from `facts`. Unknown names stay, because a shell may execute them."""
     return _REFERENCE.sub(lambda match: facts.get(match[1], match[0]), text) if facts else text
 

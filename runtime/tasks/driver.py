@@ -10,13 +10,13 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.model.task import HOLDER, Health, TaskState
+from consensus.model.task import NETWORK_HOLDER, Health, TaskState
 from consensus.model.wait import AwaitsWriter, sentence
 from runtime import labels
 from runtime.health.checkup import Verdict
 from runtime.health.plan import Action
-from runtime.health.prober import NO_CHECK, Prober, contain_probe
-from runtime.supervision.containment import contain, contained, explain
+from runtime.health.prober import NO_CHECK, Prober, run_probe_safely
+from runtime.supervision.containment import catch_and_report, explain, report_error
 from runtime.tasks.effects import (
     Cancel,
     Create,
@@ -24,8 +24,8 @@ from runtime.tasks.effects import (
     EnsureImage,
     Forget,
     Inspect,
-    NoteEnd,
     Operation,
+    RecordFailure,
     Remove,
     Report,
     ReportRemoved,
@@ -41,10 +41,10 @@ from runtime.tasks.effects import (
 )
 from runtime.tasks.inputs import (
     Cancelled,
+    ContainerListed,
     Desired,
-    Due,
-    EngineAway,
-    EngineBack,
+    EngineReachable,
+    EngineUnreachable,
     Failed,
     Input,
     ListenersChecked,
@@ -53,18 +53,18 @@ from runtime.tasks.inputs import (
     PortsProbed,
     Probed,
     Progressed,
-    Seen,
+    TimerFired,
     Unassigned,
 )
 from runtime.tasks.lifecycle import TaskLifecycle
 from runtime.tasks.operations import Operations
 from runtime.tasks.replicas import Replicas
 from runtime.tasks.status_reporter import StatusReporter
-from runtime.volumes.turns import VolumeTurns
+from runtime.volumes.turns import VolumeWriterLock
 
 log = structlog.get_logger()
 
-LEAST_GRACE_S = 2.0
+MIN_GRACE_S = 2.0
 """Minimum time between the stop signal and the kill if `pre_stop` used up the grace period, as in Kubernetes."""
 _RECHECK_WRITERS_S = 5.0
 RETRY_AFTER_ERROR_S = 5.0
@@ -84,7 +84,7 @@ class TaskDriver:
         operations: Operations,
         prober: Prober,
         reporter: StatusReporter,
-        turns: VolumeTurns,
+        turns: VolumeWriterLock,
         drain: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
         self._drain = drain
@@ -115,7 +115,7 @@ class TaskDriver:
 
     def feed(self, task_id: str, item: Input) -> None:
         """Feed an input to the task's lifecycle, creating it if necessary, and perform the resulting effects."""
-        if isinstance(item, Seen) and labels.name_beside(task_id) == HOLDER:
+        if isinstance(item, ContainerListed) and labels.side_container_name(task_id) == NETWORK_HOLDER:
             # An earlier daemon may have created a network holder (pause container) for a replica whose spec needs none.
             self._replicas.add_holder(labels.replica_of(task_id))
         lifecycle = self._lifecycles.get(task_id)
@@ -123,15 +123,15 @@ class TaskDriver:
             lifecycle = self._lifecycles[task_id] = TaskLifecycle(task_id)
             self._feed(lifecycle, self._permitted)
             if self._engine_problem is not None:
-                self._feed(lifecycle, EngineAway(self._engine_problem))
+                self._feed(lifecycle, EngineUnreachable(self._engine_problem))
             self._feed(lifecycle, item)
-            if self._listed and not isinstance(item, Seen):
+            if self._listed and not isinstance(item, ContainerListed):
                 # The first listing showed no container of this task, and none was created since.
-                self._feed(lifecycle, Seen(None))
+                self._feed(lifecycle, ContainerListed(None))
         else:
             self._feed(lifecycle, item)
-        if isinstance(item, Desired | Unassigned) and not labels.is_beside(task_id):
-            with contained(f"container {task_id}"):
+        if isinstance(item, Desired | Unassigned) and not labels.is_side_container(task_id):
+            with catch_and_report(f"container {task_id}"):
                 self._replicas.follow(task_id, item)
 
     def run_again(self, task_id: str, desired: Desired) -> None:
@@ -139,10 +139,10 @@ class TaskDriver:
         before = self._lifecycles[task_id]
         lifecycle = self._lifecycles[task_id] = TaskLifecycle(task_id)
         # Feed the permissions last, so that the lifecycle does nothing until it knows the whole situation.
-        self._feed(lifecycle, Seen(before.container))
+        self._feed(lifecycle, ContainerListed(before.container))
         self._feed(lifecycle, desired)
         if self._engine_problem is not None:
-            self._feed(lifecycle, EngineAway(self._engine_problem))
+            self._feed(lifecycle, EngineUnreachable(self._engine_problem))
         self._feed(lifecycle, self._permitted)
 
     def feed_known(self, lifecycle: TaskLifecycle, item: Input) -> None:
@@ -155,16 +155,16 @@ class TaskDriver:
         for lifecycle in self:
             self._feed(lifecycle, permitted)
 
-    def engine_away(self, reason: str) -> None:
-        """Record that the engine is unreachable. No new operations start until `engine_back` is called."""
+    def on_engine_unreachable(self, reason: str) -> None:
+        """Record that the engine is unreachable. No new operations start until `on_engine_reachable` is called."""
         self._engine_problem = reason
         for lifecycle in self:
-            self._feed(lifecycle, EngineAway(reason))
+            self._feed(lifecycle, EngineUnreachable(reason))
 
-    def engine_back(self) -> None:
+    def on_engine_reachable(self) -> None:
         self._engine_problem = None
         for lifecycle in self:
-            self._feed(lifecycle, EngineBack())
+            self._feed(lifecycle, EngineReachable())
 
     def retry_pulls(self) -> None:
         """Retry failed pulls immediately, because registry credentials may have changed."""
@@ -181,7 +181,7 @@ class TaskDriver:
         try:
             effects = lifecycle.handle(item, trio.current_time())
         except Exception as error:
-            contain(f"container {lifecycle.task_id}", error)
+            report_error(f"container {lifecycle.task_id}", error)
             effects = lifecycle.salvage(explain(error))
             if lifecycle not in self._retrying:
                 self._retrying.add(lifecycle)
@@ -190,13 +190,13 @@ class TaskDriver:
             try:
                 self._perform(lifecycle, effect)
             except Exception as error:
-                contain(f"container {lifecycle.task_id}", error)
+                report_error(f"container {lifecycle.task_id}", error)
         if lifecycle.status.state is TaskState.FAILED and lifecycle.status != before:
             log.warning("task_failed", task=lifecycle.task_id, reason=lifecycle.status.message)
         if not lifecycle.wanted:
             self._unwanted_changed.set()
             self._unwanted_changed = trio.Event()
-        self._replicas.note_change(lifecycle.task_id)
+        self._replicas.mark_changed(lifecycle.task_id)
 
     def _perform(self, lifecycle: TaskLifecycle, effect: Effect) -> None:
         task_id = lifecycle.task_id
@@ -226,7 +226,7 @@ class TaskDriver:
                 self._prober.stop(task_id)
             case StopServiceProbes(service):
                 self._prober.stop_service(task_id, service)
-            case NoteEnd(message):
+            case RecordFailure(message):
                 self._prober.note(task_id, Health.FAILED, message)
             case Report():
                 self._replicas.report(task_id, effect)
@@ -272,20 +272,20 @@ class TaskDriver:
         answer: Input = Cancelled(operation.number)
         with scope:
             try:
-                answer = await self._take_turn(lifecycle, operation) or answer
+                answer = await self._perform_when_allowed(lifecycle, operation) or answer
             except Exception as error:
-                contain(f"container {lifecycle.task_id}", error)
+                report_error(f"container {lifecycle.task_id}", error)
                 self._awaiting_volume.discard(lifecycle.task_id)
                 # The error is not the container's fault, so it must not count against the restart policy.
                 answer = Failed(operation.number, explain(error), unready=True)
         del self._scopes[lifecycle.task_id, operation.number]
         self._feed(lifecycle, answer)
 
-    async def _take_turn(self, lifecycle: TaskLifecycle, operation: Operation) -> Input | None:
+    async def _perform_when_allowed(self, lifecycle: TaskLifecycle, operation: Operation) -> Input | None:
         """Wait until the operation is allowed, and perform it. Return None if the task should no longer run."""
         turn = await self._replicas.turn(lifecycle, operation)
         if isinstance(turn, Stop) and self._drain is not None and not lifecycle.wanted:
-            with contained(f"container {lifecycle.task_id}"):
+            with catch_and_report(f"container {lifecycle.task_id}"):
                 await self._drain(lifecycle.task_id)
         if isinstance(turn, Stop) and turn.pre_stop is not None:
             turn = await self._run_pre_stop(lifecycle.task_id, turn, turn.pre_stop)
@@ -303,11 +303,11 @@ class TaskDriver:
         """
         assert stop.grace_s is not None
         started_at_s = trio.current_time()
-        result = await contain_probe(task_id, self._prober.probes.run(action))
+        result = await run_probe_safely(task_id, self._prober.probes.run(action))
         if result is not None and not result.passed:
             log.warning("pre_stop_failed", task=task_id, reason=result.message)
         rest_s = stop.grace_s - (trio.current_time() - started_at_s)
-        return replace(stop, grace_s=max(rest_s, min(stop.grace_s, LEAST_GRACE_S)), pre_stop=None)
+        return replace(stop, grace_s=max(rest_s, min(stop.grace_s, MIN_GRACE_S)), pre_stop=None)
 
     async def _await_volumes(self, lifecycle: TaskLifecycle, number: int) -> bool:
         """Wait until the task may write to its volumes. Return False if the task should no longer run."""
@@ -328,8 +328,8 @@ class TaskDriver:
     async def _retry(self, lifecycle: TaskLifecycle) -> None:
         await trio.sleep(RETRY_AFTER_ERROR_S)
         self._retrying.discard(lifecycle)
-        self.feed_known(lifecycle, Due())
+        self.feed_known(lifecycle, TimerFired())
 
     async def _wake_at(self, lifecycle: TaskLifecycle, at_s: float) -> None:
         await trio.sleep_until(at_s)
-        self._feed(lifecycle, Due())
+        self._feed(lifecycle, TimerFired())

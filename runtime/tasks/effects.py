@@ -146,7 +146,7 @@ class StopServiceProbes(Struct, frozen=True):
     service: str
 
 
-class NoteEnd(Struct, frozen=True):
+class RecordFailure(Struct, frozen=True):
     """Record in the health history that the container failed, or could not be started."""
 
     message: str
@@ -181,7 +181,7 @@ Effect = (
     | StartListenerCheck
     | StopProbes
     | StopServiceProbes
-    | NoteEnd
+    | RecordFailure
     | Report
     | ReportRemoved
     | Forget

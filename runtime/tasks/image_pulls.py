@@ -30,16 +30,16 @@ from runtime.engine.errors import (
     RegistryRefused,
 )
 from runtime.engine.registry_login import NoLogins, RegistryLogin, RegistryLogins, refusal
-from runtime.tasks.lent_names import LentNames
+from runtime.tasks.lent_names import TemporaryImageTags
 
 Listener = Callable[[PullProgress], None]
-REFUSAL_S = 60.0
+REFUSAL_BACKOFF_S = 60.0
 """How long to avoid retrying credentials that a registry has rejected.
 
 Tasks first retry within fractions of a second, and registries lock users out after a few wrong passwords.
 """
 _DISK_FULL = "no space left on device"
-_LOOK_UP_AGAIN = "; `stack deploy --pull always` or `app update --image` looks its tag up again"
+_RESOLVE_TAG_HINT = "; `stack deploy --pull always` or `app update --image` looks its tag up again"
 _HINTS = {
     "connection refused": "this node's engine does not reach {place}: it is rootless, or on another machine",
     "HTTP response to HTTPS": "Podman needs `insecure = true` for {place} in /etc/containers/registries.conf",
@@ -70,12 +70,12 @@ def list_requests(spec: AppSpec) -> list[ImageRequest]:
     ]
 
 
-class ImageKeeper(Protocol):
+class ImageRetention(Protocol):
     """Decides which images stay on the node and who may use them; see `runtime.images.cleaner`."""
 
-    async def note_pull(self, image: ImageRef, namespace: str, name: str, *, login: bool) -> None: ...
+    async def record_pull(self, image: ImageRef, namespace: str, name: str, *, login: bool) -> None: ...
     def must_ask(self, image: ImageRef, namespace: str, name: str) -> bool: ...
-    async def make_room(self) -> bool: ...
+    async def ensure_free_space(self) -> bool: ...
 
 
 class PullSource(Struct, frozen=True):
@@ -152,11 +152,11 @@ class ImagePulls:
         self,
         engine: Engine,
         logins: RegistryLogins | None = None,
-        keeper: ImageKeeper | None = None,
+        keeper: ImageRetention | None = None,
         source: ImageSource | None = None,
         *,
         parallel_pulls: int,
-        lent_names: LentNames | None = None,
+        lent_names: TemporaryImageTags | None = None,
     ) -> None:
         self._engine = engine
         self._keeper = keeper
@@ -170,7 +170,7 @@ class ImagePulls:
         self.fetch: Callable[[str, str, str], Awaitable[bool]] | None = None
         self.backups: ImageBackups | None = None
         self._loads: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
-        self.lent_names = lent_names or LentNames()
+        self.lent_names = lent_names or TemporaryImageTags()
         self._limiter = trio.CapacityLimiter(parallel_pulls)
 
     def resolved(self, image: str, namespace: str) -> ImageRef | None:
@@ -197,7 +197,7 @@ class ImagePulls:
         source = None if self._source is None else self._source.find(request.image, request.namespace)
         if source is not None:
             try:
-                found = await self._shared(replace(request, image=source.name), source.login, on_progress)
+                found = await self._join_or_start_pull(replace(request, image=source.name), source.login, on_progress)
             except ImagePullFailed as error:
                 reason = next((hint for words, hint in _HINTS.items() if words in str(error)), None)
                 if reason is None:
@@ -236,18 +236,18 @@ class ImagePulls:
             if is_private is not None:
                 image = present or replace(await self._engine.ensure_image(name, policy="never"), pulled=True)
                 if self._keeper is not None and (is_pinned or present is None):
-                    await self._keeper.note_pull(image, request.namespace, name, login=is_private)
+                    await self._keeper.record_pull(image, request.namespace, name, login=is_private)
                 self._fetched.update([name] if is_pinned else ())
                 return image
         if not (advice := backups.advise(request.namespace)) and not problem:
             raise failure
-        cause, has_advice, _ = str(failure).partition(_LOOK_UP_AGAIN)
+        cause, has_advice, _ = str(failure).partition(_RESOLVE_TAG_HINT)
         raise type(failure)(f"{cause}{problem}{f'; {advice}' if advice else has_advice}") from failure
 
     async def is_available(self, request: ImageRequest) -> bool:
         """Return whether this node or the registry has the image, without pulling it. Raises EngineError."""
         with suppress(ImageNotFound):
-            await self._shared(replace(request, policy="never"), None, lambda _: None)
+            await self._join_or_start_pull(replace(request, policy="never"), None, lambda _: None)
             return True
         return request.policy != "never" and await self.is_in_registry(request.image, request.namespace)
 
@@ -260,10 +260,10 @@ class ImagePulls:
             wanted = request.policy != "never"
             login = await self._logins.login_for(request.image, request.namespace) if wanted else None
         except LoginUnavailable as error:
-            return await self._shared(request, None, on_progress, failure=error)
-        return await self._shared(request, login, on_progress)
+            return await self._join_or_start_pull(request, None, on_progress, failure=error)
+        return await self._join_or_start_pull(request, login, on_progress)
 
-    async def _shared(
+    async def _join_or_start_pull(
         self,
         request: ImageRequest,
         login: RegistryLogin | None,
@@ -275,7 +275,7 @@ class ImagePulls:
 
         `failure`, if set, is the reason why the registry cannot be used.
         """
-        key = _Key(_same_image(request.image), request.policy, platform=request.platform)
+        key = _Key(_canonical_name(request.image), request.policy, platform=request.platform)
         key = replace(key, namespace=request.namespace) if login is None else replace(key, login=login.source)
         refused = None if request.by_user else self._refusals.get(key)
         if refused is not None and refused.login == login and trio.current_time() < refused.until_s:
@@ -329,7 +329,7 @@ class ImagePulls:
             del self._pulls[key]
             pull.done.set()
 
-    def _note_refusal(self, key: _Key, refusal: _Refusal) -> None:
+    def _record_refusal(self, key: _Key, refusal: _Refusal) -> None:
         now_s = trio.current_time()
         current = {key: known for key, known in self._refusals.items() if known.until_s > now_s}
         self._refusals = {**current, key: refusal}
@@ -346,7 +346,7 @@ class ImagePulls:
             image = await self._pull(request, login, notify)
         except EngineError as error:
             if isinstance(error, RegistryRefused):
-                self._note_refusal(key, _Refusal(login, str(error), trio.current_time() + REFUSAL_S))
+                self._record_refusal(key, _Refusal(login, str(error), trio.current_time() + REFUSAL_BACKOFF_S))
             if not self._may_fetch(request, error):
                 raise
             return await self._fetch(request, login, notify, error)
@@ -376,35 +376,37 @@ class ImagePulls:
         is_dropped = isinstance(failure, ImageNotFound)
         if not await self.fetch(request.image, request.namespace, name):
             if is_dropped:
-                raise ImageNotFound(f"{failure}; no other node has it either{_LOOK_UP_AGAIN}") from failure
+                raise ImageNotFound(f"{failure}; no other node has it either{_RESOLVE_TAG_HINT}") from failure
             raise failure
         image = replace(await self._engine.ensure_image(name, policy="never"), pulled=True)
         if self._keeper is not None:
             # Unless the registry has responded without credentials, the image may be private.
-            await self._keeper.note_pull(image, request.namespace, name, login=login is not None or not is_dropped)
+            await self._keeper.record_pull(image, request.namespace, name, login=login is not None or not is_dropped)
         self._fetched.add(name)
         return image
 
     async def _pull(self, request: ImageRequest, login: RegistryLogin | None, notify: Listener) -> ImageRef:
         keeper = self._keeper
         try:
-            image = await self._pull_into_room(request, login, notify)
+            image = await self._pull_freeing_space(request, login, notify)
             if keeper is not None and not image.pulled and keeper.must_ask(image, request.namespace, request.image):
                 if request.policy == "never":
                     reason = "other namespaces pulled it with their credentials, and its pull_policy is never"
                     raise ImageNotFound(f"no access to {request.image}: {reason}")
                 if request.policy == "missing":
                     request = replace(request, policy="always")
-                    image = await self._pull_into_room(request, login, notify)
+                    image = await self._pull_freeing_space(request, login, notify)
         except RegistryRefused as error:
             raise RegistryRefused(refusal(request.image, request.namespace, login, str(error))) from error
         if keeper is not None and (image.pulled or request.policy == "always"):
-            await keeper.note_pull(image, request.namespace, request.image, login=login is not None)
+            await keeper.record_pull(image, request.namespace, request.image, login=login is not None)
         return image
 
-    async def _pull_into_room(self, request: ImageRequest, login: RegistryLogin | None, notify: Listener) -> ImageRef:
+    async def _pull_freeing_space(
+        self, request: ImageRequest, login: RegistryLogin | None, notify: Listener
+    ) -> ImageRef:
         """Pull the image. If the disk is full, remove unused images and try once more."""
-        await self.lent_names.take_back(request.image)
+        await self.lent_names.restore_tags(request.image)
         with self.lent_names.use(request.image, pulls=request.policy == "always") as image:
             ensure = partial(
                 self._engine.ensure_image,
@@ -417,7 +419,7 @@ class ImagePulls:
             try:
                 return await ensure()
             except ImagePullFailed as error:
-                if _DISK_FULL not in str(error) or self._keeper is None or not await self._keeper.make_room():
+                if _DISK_FULL not in str(error) or self._keeper is None or not await self._keeper.ensure_free_space():
                     raise
             return await ensure()
 
@@ -428,7 +430,7 @@ def _may_replace(request: ImageRequest, failure: EngineError) -> bool:
     return not (is_local or request.by_user or request.platform)
 
 
-def _same_image(image: str) -> str:
+def _canonical_name(image: str) -> str:
     """Return a canonical name for the image: its repository and digest, if the digest is known."""
     digest = digest_in(image)
     return pinned(repository(image), digest) if digest else image

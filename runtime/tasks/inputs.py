@@ -52,13 +52,13 @@ class Permitted(Struct, frozen=True):
     remove: bool
 
 
-class EngineAway(Struct, frozen=True):
+class EngineUnreachable(Struct, frozen=True):
     """The container engine is unreachable, for `reason`. Its containers may still be running."""
 
     reason: str
 
 
-class EngineBack(Struct, frozen=True):
+class EngineReachable(Struct, frozen=True):
     """The container engine is reachable again."""
 
 
@@ -80,7 +80,7 @@ class ProcessExited(Struct, frozen=True):
     """The container's process has exited while the engine is unreachable."""
 
 
-class Seen(Struct, frozen=True):
+class ContainerListed(Struct, frozen=True):
     """The task's container as listed by the engine, or None if there is none."""
 
     container: ContainerState | None
@@ -170,7 +170,7 @@ class ListenersChecked(Struct, frozen=True):
     result: Listening
 
 
-class Due(Struct, frozen=True):
+class TimerFired(Struct, frozen=True):
     """A timer set by the `RetryAt` effect has fired."""
 
 
@@ -178,13 +178,13 @@ Input = (
     Desired
     | Unassigned
     | Permitted
-    | EngineAway
-    | EngineBack
+    | EngineUnreachable
+    | EngineReachable
     | LoginsChanged
     | TransferChanged
     | Fenced
     | ProcessExited
-    | Seen
+    | ContainerListed
     | ContainerEvent
     | Succeeded
     | Failed
@@ -193,5 +193,5 @@ Input = (
     | Probed
     | PortsProbed
     | ListenersChecked
-    | Due
+    | TimerFired
 )

@@ -41,7 +41,7 @@ class ImageNames(Protocol):
     async def untag(self, name: str) -> None: ...
 
 
-class _Loan(Struct, frozen=True):
+class _TagOverride(Struct, frozen=True):
     """A temporarily reassigned tag: the image ids that it points to during the build and normally.
 
     `usual_id` is None if the tag does not normally exist.
@@ -51,7 +51,7 @@ class _Loan(Struct, frozen=True):
     usual_id: str | None
 
 
-class LentNames:
+class TemporaryImageTags:
     """Reassigns tags for one build at a time, and coordinates that with other engine calls that use the tags.
 
     Args:
@@ -100,20 +100,20 @@ class LentNames:
         The tags must be in the form that `tagged` returns. This first restores all overdue tags, so a build needs it
         even if `images` is empty. It also waits for the engine calls that are using the tags.
         """
-        await self.take_back()
+        await self.restore_tags()
         while any(self._users[name] for name in images):
             await self._released.wait()
         self._borrowed = frozenset(images)
         try:
             if images:
-                await self._give(images)
+                await self._apply_tags(images)
             yield
         finally:
             self._borrowed = frozenset()
             with trio.CancelScope(shield=True):
-                await self.take_back()
+                await self.restore_tags()
 
-    async def take_back(self, image: str | None = None) -> None:
+    async def restore_tags(self, image: str | None = None) -> None:
         """Restore the overdue tag of `image`, or all overdue tags, to their normal images. Raises `EngineError`."""
         for name in list(self._loans) if image is None else [_name(image)]:
             if self._is_overdue(name):
@@ -126,7 +126,7 @@ class LentNames:
         """Periodically restore overdue tags, including those that nothing is using. Runs until cancelled."""
         while True:
             try:
-                await self.take_back()
+                await self.restore_tags()
             except EngineError as error:
                 log.warning("image_names_not_taken_back", names=sorted(self._loans), reason=str(error))
             await trio.sleep(RETRY_S)
@@ -140,13 +140,15 @@ class LentNames:
             raise EngineError("this node's engine builds no images")
         return self._engine
 
-    async def _give(self, images: Mapping[str, str]) -> None:
+    async def _apply_tags(self, images: Mapping[str, str]) -> None:
         async with self._changing:
-            await self._store({name: _Loan(image_id, await self._find_id(name)) for name, image_id in images.items()})
+            await self._store(
+                {name: _TagOverride(image_id, await self._find_id(name)) for name, image_id in images.items()}
+            )
         for name, image_id in images.items():
             await self._names.tag(image_id, [name])
 
-    async def _restore(self, name: str, loan: _Loan) -> None:
+    async def _restore(self, name: str, loan: _TagOverride) -> None:
         """Point the tag back at its normal image, or remove it if there is none.
 
         A tag that no longer points to the build's image is left alone: it is already restored, or a user has reassigned
@@ -165,9 +167,11 @@ class LentNames:
         except ImageNotFound:
             return None
 
-    def _load(self) -> dict[str, _Loan]:
+    def _load(self) -> dict[str, _TagOverride]:
         try:
-            return {} if self._path is None else msgspec.json.decode(self._path.read_bytes(), type=dict[str, _Loan])
+            return (
+                {} if self._path is None else msgspec.json.decode(self._path.read_bytes(), type=dict[str, _TagOverride])
+            )
         except FileNotFoundError:
             return {}
         except (OSError, msgspec.MsgspecError) as error:
@@ -175,7 +179,7 @@ class LentNames:
             log.error("lent_names_not_read", path=str(self._path), reason=str(error))
             return {}
 
-    async def _store(self, loans: dict[str, _Loan]) -> None:
+    async def _store(self, loans: dict[str, _TagOverride]) -> None:
         """Write the reassignments to disk.
 
         Raises `EngineError` only if a new reassignment cannot be written. A finished one that remains on disk is

@@ -31,8 +31,8 @@ from runtime.tasks.effects import (
     EnsureImage,
     Forget,
     Inspect,
-    NoteEnd,
     Operation,
+    RecordFailure,
     Remove,
     Report,
     ReportRemoved,
@@ -44,10 +44,10 @@ from runtime.tasks.former_container import former_container
 from runtime.tasks.inputs import (
     Cancelled,
     ContainerEvent,
+    ContainerListed,
     Desired,
-    Due,
-    EngineAway,
-    EngineBack,
+    EngineReachable,
+    EngineUnreachable,
     Failed,
     Fenced,
     Input,
@@ -58,8 +58,8 @@ from runtime.tasks.inputs import (
     Probed,
     ProcessExited,
     Progressed,
-    Seen,
     Succeeded,
+    TimerFired,
     TransferChanged,
     Unassigned,
 )
@@ -164,7 +164,7 @@ class TaskLifecycle:
         started.
         """
         effects, self._effects = self._effects, []
-        self._explain(message)
+        self._set_message(message)
         if self.status != self._reported and self._task is not None and self._permitted.start:
             self._reported = self.status
             effects.append(Report(self.status, None))
@@ -182,11 +182,11 @@ class TaskLifecycle:
                 self._task = None
             case Permitted():
                 self._permitted = item
-            case EngineAway(reason):
+            case EngineUnreachable(reason):
                 self._engine_away = True
                 if self.wanted and self.status.state < TaskState.RUNNING:
-                    self._explain(f"the container engine does not respond: {reason}")
-            case EngineBack():
+                    self._set_message(f"the container engine does not respond: {reason}")
+            case EngineReachable():
                 if self._engine_away:
                     self._engine_away = False
                     self._pauses.retry_now()
@@ -202,11 +202,11 @@ class TaskLifecycle:
             case ProcessExited():
                 if self.wanted and self._resumes and self.status.state is TaskState.RUNNING:
                     self._interrupt()
-            case Seen(container):
+            case ContainerListed(container):
                 if self._operation is None:
                     self.container, self._listed, self._stale = container, True, False
             case ContainerEvent():
-                self._note_event(item)
+                self._on_event(item)
             case Succeeded() if self._is_outstanding(item.number):
                 self._succeeded(item)
             case Failed() if self._is_outstanding(item.number):
@@ -215,17 +215,17 @@ class TaskLifecycle:
                 self._operation = None
             case Progressed() if self._is_outstanding(item.number) and self.status.state < TaskState.RUNNING:
                 self._awaited = item if item.waits_for is not None else None
-                self._explain(item.message, item.findings)
+                self._set_message(item.message, item.findings)
             case Probed() if item.restart_count == self.status.restart_count:
                 if self.status.state is TaskState.RUNNING:
                     self._probed(item, now_s)
             case PortsProbed() if item.restart_count == self.status.restart_count:
-                self._observations.note_ports(Verdict(item.health, item.message, item.findings))
+                self._observations.on_ports_probed(Verdict(item.health, item.message, item.findings))
                 if self.status.state is TaskState.RUNNING and not task_status.is_interrupted(self.status):
                     self._update(health=self._combine(now_s).health)
             case ListenersChecked(result):
-                self.status = self._observations.note_listeners(self.status, result)
-            case Succeeded() | Failed() | Cancelled() | Progressed() | Probed() | PortsProbed() | Due():
+                self.status = self._observations.on_listeners_checked(self.status, result)
+            case Succeeded() | Failed() | Cancelled() | Progressed() | Probed() | PortsProbed() | TimerFired():
                 pass
             case _:
                 assert_never(item)
@@ -263,7 +263,7 @@ class TaskLifecycle:
             parts = (verdict.service, verdict.message) if verdict.message else ()
             self._service_messages[verdict.service] = ": ".join(filter(None, parts))
             results = {**self.status.health_by_service, verdict.service: verdict.health}
-            self._update(service_health=task_status.joined(results))
+            self._update(service_health=task_status.pack_service_health(results))
             return
         self._verdict = Verdict(verdict.health, verdict.message, verdict.findings)
         spec = self._spec
@@ -281,7 +281,7 @@ class TaskLifecycle:
         container, _, checks = self._checks
         return self._observations.combine(self._verdict, checks, container, now_s)
 
-    def _note_event(self, event: ContainerEvent) -> None:
+    def _on_event(self, event: ContainerEvent) -> None:
         known = self.container
         if known is None or known.engine_id != event.engine_id or isinstance(self._operation, Stop | Remove):
             return
@@ -315,7 +315,7 @@ class TaskLifecycle:
             self._stale = True
         self._image_ready = self._image_ready and not isinstance(operation, Create)
         if item.not_now or not self.wanted or not isinstance(operation, EnsureImage | Create | Start):
-            self._explain(item.message, item.findings)
+            self._set_message(item.message, item.findings)
             self._effects.append(RetryAt(self._pauses.delay_retry(now_s)))
             return
         self._end_run(TaskState.FAILED, item.message, item.findings)
@@ -336,7 +336,7 @@ class TaskLifecycle:
             pause_s = self._restarts.pause_s(ran_s=ran_s, now_s=now_s)
             self._effects.append(RetryAt(self._pauses.delay_restart(now_s + pause_s)))
         else:
-            self._explain("; ".join(filter(None, (self.status.message, reason))), self.status.list_findings())
+            self._set_message("; ".join(filter(None, (self.status.message, reason))), self.status.list_findings())
             self._update(final=True)
 
     # -- decisions
@@ -352,17 +352,17 @@ class TaskLifecycle:
                     self._stale = False
                     self._begin(Inspect(self._next_number(), self.container.engine_id))
             elif self.wanted:
-                self._advance_wanted(now_s)
+                self._advance_desired(now_s)
             else:
-                self._advance_unwanted(now_s)
+                self._advance_undesired(now_s)
 
-    def _advance_wanted(self, now_s: float) -> None:
+    def _advance_desired(self, now_s: float) -> None:
         container, state = self.container, self.status.state
         # A local state that has not caught up can contain old tasks, whose containers were removed with their apps.
         if (self._runs_once and state.terminal) or (container is None and not self._permitted.start):
             return
         if container is not None and container.status in _ALIVE:
-            self._note_running(container, now_s)
+            self._on_running(container, now_s)
             if self._may_start and self._must_stop and self._pauses.over(now_s):
                 self._stop(container)
         elif container is not None and container.interrupted and state is TaskState.RUNNING and self._resumes:
@@ -436,7 +436,7 @@ class TaskLifecycle:
             self._update(engine_id=container.engine_id)
             self._start(container)
 
-    def _note_running(self, container: ContainerState, now_s: float) -> None:
+    def _on_running(self, container: ContainerState, now_s: float) -> None:
         assert self._spec is not None
         if self._checks is None or self._checks[0] is not container or self._checks[1] is not self._spec:
             self._checks = container, self._spec, checks_of(self._spec, container)
@@ -445,11 +445,11 @@ class TaskLifecycle:
             self._verdict, self._service_messages, self._grace = first_verdict(checks), {}, RestartGrace()
             service_health = dict.fromkeys(self._service_checks, Health.STARTING)
             self.status = task_status.started(self.status, container, self._verdict.health, service_health)
-            self._effects += self._observations.note_start(self.status.unexpected_restarts, now_s)
+            self._effects += self._observations.on_start(self.status.unexpected_restarts, now_s)
         elif self._service_checks.keys() != (known := self.status.health_by_service).keys():
             # A service check was added or removed. The task serves until a new check finds it unhealthy.
             results = {name: known.get(name, Health.HEALTHY) for name in self._service_checks}
-            self._update(service_health=task_status.joined(results))
+            self._update(service_health=task_status.pack_service_health(results))
         run = self.status.restart_count
         self._effects += self._observations.follow(self._verdict, checks, container, run)
         self._effects += self._observations.follow_listeners(self.status, self._spec, checks, container)
@@ -459,7 +459,7 @@ class TaskLifecycle:
         message = verdict.message
         if self._service_checks and not message:
             message = next(filter(None, map(self._service_messages.get, self._service_checks)), "")
-        self._explain(message, verdict.findings)
+        self._set_message(message, verdict.findings)
         self._update(
             health=verdict.health,
             engine_id=container.engine_id,
@@ -482,7 +482,7 @@ class TaskLifecycle:
         if unhealthy and not self._failed_post_start:
             message = f"unhealthy: {message}"
         is_crash = failed and not unhealthy and not container.interrupted
-        self._observations.note_exit(message, ran_s=ran_s(container), is_crash=is_crash)
+        self._observations.on_exit(message, ran_s=ran_s(container), is_crash=is_crash)
         self._end_run(TaskState.FAILED if failed else TaskState.COMPLETED, message)
         # The container may have exited before the agent saw it run, so its status can lack a start time.
         started_at_s = container.started_at_s or self.status.started_at_s
@@ -493,7 +493,7 @@ class TaskLifecycle:
         if has_worked and not failed and not self.status.final:
             self._update(excused_restarts=self.status.restart_count + 1)
 
-    def _advance_unwanted(self, now_s: float) -> None:
+    def _advance_undesired(self, now_s: float) -> None:
         if not self._permitted.remove:
             return
         container = self.container
@@ -564,7 +564,7 @@ class TaskLifecycle:
     def _update(self, **changes: Any) -> None:
         self.status = replace(self.status, **changes)
 
-    def _explain(self, message: str, findings: Findings = ()) -> None:
+    def _set_message(self, message: str, findings: Findings = ()) -> None:
         self.status = task_status.explain(self.status, message, findings)
 
     def _wind_down(self, state: TaskState) -> None:
@@ -575,8 +575,8 @@ class TaskLifecycle:
         self._stop_probes()
         self.status = task_status.ended(self.status, state, message, findings)
         if self.status.state is TaskState.FAILED:
-            self._effects.append(NoteEnd(message))
+            self._effects.append(RecordFailure(message))
 
     def _stop_probes(self) -> None:
-        self._observations.note_probes_stopped()
+        self._observations.on_probes_stopped()
         self._effects += self._probes.stop()

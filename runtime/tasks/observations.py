@@ -18,9 +18,9 @@ from runtime.tasks.container_spec import read_image_ports
 from runtime.tasks.effects import Effect, RetryAt, StartListenerCheck, StartPortCheck, StopPortCheck
 from runtime.tasks.restarts import STEADY_AFTER_S
 
-_LOOPS_FROM = 2
+_CRASH_LOOP_MIN_RESTARTS = 2
 """The restart count at which crashes start to count as a crash loop."""
-_LONGEST_CRASH_S = 60.0
+_MAX_CRASH_RUN_S = 60.0
 """A failure after a longer run than this does not count towards a crash loop."""
 FENCED = Verdict(
     Health.DEGRADED,
@@ -79,12 +79,12 @@ class Observations:
             return Verdict(Health.HEALTHY)
         return adopt_verdict(status)
 
-    def note_exit(self, reason: str, *, ran_s: float, is_crash: bool) -> None:
-        self._crash = (reason, ran_s) if is_crash and ran_s < _LONGEST_CRASH_S else None
+    def on_exit(self, reason: str, *, ran_s: float, is_crash: bool) -> None:
+        self._crash = (reason, ran_s) if is_crash and ran_s < _MAX_CRASH_RUN_S else None
         if self._inferred is not None and not is_crash:
             self._needs_no_port, self._inferred = True, None
 
-    def note_start(self, restart_count: int, now_s: float) -> list[Effect]:
+    def on_start(self, restart_count: int, now_s: float) -> list[Effect]:
         """Record that the container has started a new run.
 
         In a crash loop, the container counts as degraded until it has run twice as long as last time, and for at least
@@ -93,20 +93,20 @@ class Observations:
         crash, self._crash, self._loops_until_s = self._crash, None, 0.0
         self._ports = self._probed = None
         self._checks_listeners, self._has_waited, self._inferred = None, False, None
-        if crash is None or restart_count < _LOOPS_FROM or not self.is_enabled:
+        if crash is None or restart_count < _CRASH_LOOP_MIN_RESTARTS or not self.is_enabled:
             return []
         reason, ran_s = crash
         self._loop_message = f"keeps crashing: restarted {restart_count} times, last {reason}"
         self._loops_until_s = now_s + max(STEADY_AFTER_S, 2 * ran_s)
         return [RetryAt(self._loops_until_s)]
 
-    def note_ports(self, verdict: Verdict) -> None:
+    def on_ports_probed(self, verdict: Verdict) -> None:
         self._ports = verdict
 
-    def note_probes_stopped(self) -> None:
+    def on_probes_stopped(self) -> None:
         self._probed, self._checks_listeners = None, None
 
-    def note_listeners(self, status: TaskStatus, result: Listening) -> TaskStatus:
+    def on_listeners_checked(self, status: TaskStatus, result: Listening) -> TaskStatus:
         """Return `status` updated with a listener check's result. A replica that has ever listened counts as a
         server.
         """
@@ -151,7 +151,7 @@ class Observations:
         target = self._find_target(checks, container)
         if target == self._probed or (target is not None and not own.health.serves):
             return []
-        serves = self._judge_ports(target).health.serves
+        serves = self._evaluate_ports(target).health.serves
         if self._probed is not None:
             # The last verdict is about other ports.
             self._ports = LISTENS if serves or target is None else None
@@ -162,7 +162,7 @@ class Observations:
         """Return the health to report to the cluster. `own` is the result of the container's own checks."""
         if not self.is_enabled or not own.health.serves:
             return own
-        ports = self._judge_ports(self._find_target(checks, container))
+        ports = self._evaluate_ports(self._find_target(checks, container))
         if self._inferred is not None and ports.health.serves:
             ports = self._inferred
         if self.is_fenced and ports.health.serves:
@@ -176,7 +176,7 @@ class Observations:
             return ports
         return own if _is_checked(checks) else Verdict(Health.NONE)
 
-    def _judge_ports(self, target: PortTarget | None) -> Verdict:
+    def _evaluate_ports(self, target: PortTarget | None) -> Verdict:
         if target is None:
             return LISTENS
         return self._ports or (await_first_probe(target.ports) if target.ports.holds_traffic else LISTENS)

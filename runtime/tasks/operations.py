@@ -17,7 +17,7 @@ from consensus.model.node import NodeFacts
 from runtime import labels
 from runtime.agent_config import AgentConfig
 from runtime.data_mounts.delivery import DataDelivery, DataUnavailable
-from runtime.data_mounts.plan import NOTHING, Delivered
+from runtime.data_mounts.plan import NOTHING_DELIVERED, DeliveredData
 from runtime.databases.versions import check_major
 from runtime.engine.base import ContainerSpec, ContainerState, Engine, PullProgress
 from runtime.engine.errors import (
@@ -28,7 +28,7 @@ from runtime.engine.errors import (
     NameConflict,
     PathNotFound,
 )
-from runtime.logs.kept_logs import KeptLogs
+from runtime.logs.kept_logs import RetainedLogs
 from runtime.network.overlay.attachment import Admit, Attach, NetworkNotReady
 from runtime.tasks.container_spec import Replica, container_spec
 from runtime.tasks.effects import Create, EnsureImage, Inspect, Operation, Remove, Start, Stop
@@ -38,10 +38,10 @@ from runtime.tasks.inputs import Failed, Progressed, Succeeded
 from runtime.tasks.side_specs import SideSpec
 from runtime.volumes.anonymous import AnonymousVolumes
 from runtime.volumes.container_files import ContainerFiles, require_safe_mounts
-from runtime.volumes.ownership import give_added_volumes
+from runtime.volumes.ownership import chown_added_volumes
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import VolumeBusy, VolumeNotHere
-from runtime.volumes.scratch_keeper import ScratchKeeper
+from runtime.volumes.scratch_keeper import ScratchController
 from runtime.volumes.transfers import DataTransfers
 from runtime.volumes.update_snapshots import SnapshotTaker
 
@@ -76,7 +76,7 @@ class Operations:
         cluster_id: str,
         node_id: str,
         volumes: VolumeProvider,
-        scratch: ScratchKeeper,
+        scratch: ScratchController,
         anonymous: AnonymousVolumes,
         transfers: DataTransfers,
         snapshots: SnapshotTaker,
@@ -87,7 +87,7 @@ class Operations:
         doubt: Callable[[], None],
         make_service_links: Callable[[str], Mapping[str, str]],
         facts: NodeFacts | None = None,
-        kept_logs: KeptLogs | None = None,
+        kept_logs: RetainedLogs | None = None,
         data: DataDelivery | None = None,
         images: ImagePulls | None = None,
         find_holding: Callable[[str], Holding | None] = lambda task_id: None,
@@ -135,11 +135,11 @@ class Operations:
             async with self._fence(operation):
                 with self._volumes.uses.starting(_mounted(operation)):
                     async with self._limit(operation):
-                        container = await self._container_after(operation)
+                        container = await self._execute(operation)
             if isinstance(operation, Start):
                 # Outside the concurrency limit, so that the next start does not wait for this response.
                 container = await self._engine.inspect(operation.engine_id)
-                self._anonymous.note_start(container)
+                self._anonymous.on_start(container)
             return Succeeded(number, container=container)
         except (VolumeBusy, NetworkNotReady) as error:
             return Failed(number, str(error), not_now=True)
@@ -215,8 +215,8 @@ class Operations:
 
     def _with_claimed(self, task_id: str, spec: AppSpec) -> AppSpec:
         """Return the container's spec with its claimed anonymous volumes added."""
-        mounts, name = self._anonymous.claimed(task_id), labels.name_beside(task_id)
-        return _changed(spec, lambda container: mounted(container, name, mounts)) if mounts else spec
+        mounts, name = self._anonymous.claimed(task_id), labels.side_container_name(task_id)
+        return _apply_to_spec(spec, lambda container: mounted(container, name, mounts)) if mounts else spec
 
     def _as_created(self, operation: Start) -> AppSpec:
         """Return the spec with only the volumes that the existing container mounts.
@@ -225,7 +225,7 @@ class Operations:
         """
         spec = self._with_claimed(operation.task_id, operation.spec)
         own = [mount for mount in spec.volumes if not self._anonymous.awaits_data(mount.name)]
-        return spec if own == spec.volumes else _changed(spec, lambda container: replace(container, volumes=own))
+        return spec if own == spec.volumes else _apply_to_spec(spec, lambda container: replace(container, volumes=own))
 
     async def _remove(self, operation: Remove) -> None:
         """Remove a container, but not the data that its successors need."""
@@ -239,7 +239,7 @@ class Operations:
             await self._kept_logs.keep(self._engine, engine_id, former, failed=operation.failed)
         await self._engine.remove(engine_id, force=True, volumes=with_volumes)
 
-    async def _container_after(self, operation: Operation) -> ContainerState | None:
+    async def _execute(self, operation: Operation) -> ContainerState | None:
         match operation:
             case Create():
                 return await self._create(operation)
@@ -250,7 +250,7 @@ class Operations:
                 await self._volumes.check(engine_id, settings.volumes)
                 await self._snapshots.take_due(labels.replica_of(task_id), settings.volumes)
                 with self._images.lent_names.use(image) as image:
-                    await give_added_volumes(self._engine, self._volumes, task_id, engine_id, image)
+                    await chown_added_volumes(self._engine, self._volumes, task_id, engine_id, image)
                     await self._files.before_start(settings, image=image, fs_group=spec.fs_group)
                 await self._engine.start(engine_id)
             case Inspect(_, engine_id):
@@ -259,13 +259,13 @@ class Operations:
                 await self._engine.stop(engine_id, grace_s=grace_s)
             case Remove():
                 await self._remove(operation)
-                self._anonymous.note_removal()
+                self._anonymous.on_container_removal()
         return None
 
-    async def _deliver(self, task_id: str, settings: ContainerSettings) -> Delivered:
+    async def _deliver(self, task_id: str, settings: ContainerSettings) -> DeliveredData:
         """Write the secrets and configs of a container before it is created or started."""
         if not settings.has_data_mounts:
-            return NOTHING
+            return NOTHING_DELIVERED
         if self._data is None:
             raise DataUnavailable("this node cannot deliver secrets and configs")
         return await self._data.provide(task_id, settings)
@@ -315,7 +315,7 @@ class Operations:
         return _created(engine_id, wanted, self._now_s())
 
 
-def _changed(spec: AppSpec, change: Callable[[Any], Any]) -> AppSpec:
+def _apply_to_spec(spec: AppSpec, change: Callable[[Any], Any]) -> AppSpec:
     """Apply `change` to a container's spec. A sidecar's spec holds its settings twice, so both copies are changed."""
     changed: AppSpec = change(spec)
     return replace(changed, container=change(changed.container)) if isinstance(changed, SideSpec) else changed

@@ -17,18 +17,18 @@ from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, Life
 C = TypeVar("C", bound=ContainerSettings)
 
 
-def numbered(spec: AppSpec) -> AppSpec:
+def resolve_port_names(spec: AppSpec) -> AppSpec:
     """Return `spec` with the port names in all checks and hooks replaced by container port numbers."""
     names = spec.tcp_port_names
     if not names:
         return spec
-    spec = _numbered(spec, names)
+    spec = _resolve_in_container(spec, names)
     if not spec.sidecars:
         return spec
-    return replace(spec, sidecars=[_numbered(sidecar, names) for sidecar in spec.sidecars])
+    return replace(spec, sidecars=[_resolve_in_container(sidecar, names) for sidecar in spec.sidecars])
 
 
-def _numbered(settings: C, names: Mapping[str, int]) -> C:
+def _resolve_in_container(settings: C, names: Mapping[str, int]) -> C:
     changes = {}
     for field in CHECKS:
         check: HealthCheck | LifecycleAction | None = getattr(settings, field, None)

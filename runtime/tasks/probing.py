@@ -57,7 +57,7 @@ def pre_stop_of(spec: AppSpec, container: ContainerState) -> Action | None:
     return Action(given.target, min(given.timeout_s, grace_s))
 
 
-class _Probed(Struct, frozen=True):
+class _RunningChecks(Struct, frozen=True):
     """The checks of one run of a container. `checks` is None if it has none."""
 
     run: int
@@ -68,12 +68,12 @@ class Probing:
     """Tracks which probes are running for a task, so that its methods return effects only when something changes."""
 
     def __init__(self) -> None:
-        self._own: _Probed | None = None
-        self._services: dict[str, _Probed] = {}
+        self._own: _RunningChecks | None = None
+        self._services: dict[str, _RunningChecks] = {}
 
     def follow(self, checks: Checks | None, run: int, since: Verdict) -> list[Effect]:
         """Return the effects that start `checks` for container run number `run`. `since` is the result so far."""
-        own = _Probed(run, checks)
+        own = _RunningChecks(run, checks)
         if own == self._own:
             return []
         self._own = own
@@ -89,7 +89,7 @@ class Probing:
             del self._services[name]
             effects.append(StopServiceProbes(name))
         for name, check in checks.items():
-            service = _Probed(status.restart_count, Checks(health=service_check_plan(check, spec, container)))
+            service = _RunningChecks(status.restart_count, Checks(health=service_check_plan(check, spec, container)))
             if service != self._services.get(name):
                 self._services[name] = service
                 health = status.health_by_service.get(name, Health.STARTING)

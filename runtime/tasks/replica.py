@@ -20,7 +20,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.findings import FindingKind, TaskFinding
-from consensus.model.task import HOLDER, DesiredState, Health, TaskState, TaskStatus
+from consensus.model.task import NETWORK_HOLDER, DesiredState, Health, TaskState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.health.checkup import adopt_verdict
@@ -34,7 +34,7 @@ AWAITS_CONTAINER = (TaskFinding(FindingKind.AWAITS_CONTAINER),)
 """The findings of a container that waits for another one."""
 
 
-class Member(Protocol):
+class ContainerLifecycle(Protocol):
     """The view of one container's lifecycle that the ordering needs."""
 
     @property
@@ -50,7 +50,7 @@ class Member(Protocol):
     def status(self) -> TaskStatus: ...
 
 
-Members = Mapping[str, Member]
+Members = Mapping[str, ContainerLifecycle]
 """The lifecycles of a replica, by container name. The main container's key is `MAIN`."""
 
 
@@ -65,7 +65,7 @@ class Network(Struct, frozen=True):
 _NO_NETWORK = Network("", 0.0, "")
 
 
-class Awaited(Struct, frozen=True):
+class StartBlocker(Struct, frozen=True):
     """The reason why a container must wait. `final` means that the container it waits for has failed permanently."""
 
     message: str
@@ -114,7 +114,7 @@ class Replica:
     def id_of(self, name: str) -> str:
         """Return the lifecycle id of the named container."""
         task_id = self.desired.task.id
-        return labels.beside(task_id, name) if name else task_id
+        return labels.side_container_id(task_id, name) if name else task_id
 
     def desired_of(self, name: str, *, main_ended: bool) -> Desired:
         """Return the `Desired` input for the lifecycle of a container other than the main one.
@@ -128,7 +128,7 @@ class Replica:
             task,
             id=self.id_of(name),
             desired_state=max(task.desired_state, ends),
-            status=TaskStatus() if name == HOLDER else task.containers.get(name, TaskStatus()),
+            status=TaskStatus() if name == NETWORK_HOLDER else task.containers.get(name, TaskStatus()),
             run="",
             waits_for=None,
             containers={},
@@ -137,7 +137,7 @@ class Replica:
             task, self.specs[name], is_observed=self.desired.is_observed, has_mirrors=self.desired.has_mirrors
         )
 
-    def look(self, members: Members) -> list[RunAgain | Halt]:
+    def check_once(self, members: Members) -> list[RunAgain | Halt]:
         """Record the containers' progress, and return the restarts needed because the network has changed.
 
         The individual lifecycles cannot decide these restarts themselves.
@@ -152,10 +152,10 @@ class Replica:
             self._passed.update(self.specs)
         steps: list[RunAgain | Halt] = []
         for name, member in members.items():
-            if name == HOLDER or not member.idle:
+            if name == NETWORK_HOLDER or not member.idle:
                 continue
             if self._has_joined(name, member):
-                if self._is_through(name, member.status):
+                if self._unblocks_next(name, member.status):
                     self._passed.add(name)
             elif member.container is not None and member.container.status in ALIVE:
                 steps.append(Halt(name, member.container.engine_id))
@@ -164,13 +164,13 @@ class Replica:
                 steps.append(RunAgain(name))
         return steps
 
-    def before_start(self, name: str, members: Members) -> Awaited | None:
+    def before_start(self, name: str, members: Members) -> StartBlocker | None:
         """Return why the container must not start yet, or None if it may start."""
-        if name == HOLDER:
+        if name == NETWORK_HOLDER:
             return None
         present = _present_network(members)
         if present is None or present != self.network:
-            return self._awaited(HOLDER, members)
+            return self._awaited(NETWORK_HOLDER, members)
         for other in self._order[1 : self._order.index(name)]:
             if other not in self._passed:
                 return self._awaited(other, members)
@@ -178,12 +178,12 @@ class Replica:
 
     def join(self, name: str) -> Network | None:
         """Record that the container is starting, and return the network that it joins, or None for the holder."""
-        if name == HOLDER or self.network is None:
+        if name == NETWORK_HOLDER or self.network is None:
             return None
         self._joined[name] = self.network
         return self.network
 
-    def outlasts(self, name: str, members: Members) -> bool:
+    def must_wait_to_stop(self, name: str, members: Members) -> bool:
         """Return whether the container's stop must wait, because one that started after it may still be running."""
         later = self._order[self._order.index(name) + 1 :]
         return any(other in members and (_alive(members[other]) or not members[other].idle) for other in later)
@@ -196,7 +196,9 @@ class Replica:
         if _present_network(members) != self.network:
             return True
         return any(
-            _alive(member) and not self._has_joined(name, member) for name, member in members.items() if name != HOLDER
+            _alive(member) and not self._has_joined(name, member)
+            for name, member in members.items()
+            if name != NETWORK_HOLDER
         )
 
     def statuses(self, members: Members) -> dict[str, TaskStatus]:
@@ -211,26 +213,28 @@ class Replica:
         reported = {
             name: replace(status, ip_address=None, ip6_address=None, port_map={})
             for name, status in statuses.items()
-            if name != HOLDER and status is not None
+            if name != NETWORK_HOLDER and status is not None
         }
-        holder = members[HOLDER].container if _present_network(members) is not None else None
+        holder = members[NETWORK_HOLDER].container if _present_network(members) is not None else None
         network = TaskStatus() if holder is None else TaskStatus(ip_address=holder.address, ip6_address=holder.address6)
         if self.is_cut_off(members):
-            reported[HOLDER] = replace(network, state=TaskState.STARTING)
+            reported[NETWORK_HOLDER] = replace(network, state=TaskState.STARTING)
         elif network.ip_address is not None and MAIN in members and not _has_address(members[MAIN].status):
-            reported[HOLDER] = replace(network, state=TaskState.RUNNING, health=Health.HEALTHY)
+            reported[NETWORK_HOLDER] = replace(network, state=TaskState.RUNNING, health=Health.HEALTHY)
         return reported
 
-    def _awaited(self, name: str, members: Members) -> Awaited:
+    def _awaited(self, name: str, members: Members) -> StartBlocker:
         status = members[name].status if name in members else TaskStatus()
-        kind = "network" if name == HOLDER else f"{'init container' if name in self._inits else 'sidecar'} {name}"
-        # Its lifecycle may already know of a restart that `look` has not seen.
+        kind = (
+            "network" if name == NETWORK_HOLDER else f"{'init container' if name in self._inits else 'sidecar'} {name}"
+        )
+        # Its lifecycle may already know of a restart that `check_once` has not seen.
         failed = status.final and status.state is TaskState.FAILED
         # That container may itself still show a wait for another one that has just passed, so omit its message.
         message = "" if status.find(FindingKind.AWAITS_CONTAINER) else status.message
-        return Awaited(f"{kind}: {message or status.state.word}", final=failed)
+        return StartBlocker(f"{kind}: {message or status.state.word}", final=failed)
 
-    def _is_through(self, name: str, status: TaskStatus) -> bool:
+    def _unblocks_next(self, name: str, status: TaskStatus) -> bool:
         """Return whether this container has progressed far enough for the following ones to start."""
         if status.state is TaskState.COMPLETED:
             return name in self._inits or status.final
@@ -240,7 +244,7 @@ class Replica:
             return True
         return not adopt_verdict(status).awaits_startup
 
-    def _has_joined(self, name: str, member: Member) -> bool:
+    def _has_joined(self, name: str, member: ContainerLifecycle) -> bool:
         """Return whether the container's latest run started in the current network.
 
         The engine's start times are used only after a daemon restart, because the clock may have been set back between
@@ -254,7 +258,7 @@ class Replica:
 
 
 def _present_network(members: Members) -> Network | None:
-    holder = members[HOLDER].container if HOLDER in members else None
+    holder = members[NETWORK_HOLDER].container if NETWORK_HOLDER in members else None
     if holder is None or holder.status != "running" or holder.started_at_s is None:
         return None
     return Network(holder.engine_id, holder.started_at_s, holder.address or "")
@@ -264,5 +268,5 @@ def _has_address(status: TaskStatus) -> bool:
     return status.ip_address is not None and not status.state.terminal
 
 
-def _alive(member: Member) -> bool:
+def _alive(member: ContainerLifecycle) -> bool:
     return member.container is not None and member.container.status in ALIVE

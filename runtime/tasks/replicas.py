@@ -9,10 +9,10 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import TaskReport
-from consensus.model.task import HOLDER, DesiredState, TaskStatus
+from consensus.model.task import NETWORK_HOLDER, DesiredState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ContainerState
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 from runtime.tasks.effects import Create, Operation, Remove, Report, Start, Stop
 from runtime.tasks.inputs import ContainerEvent, Desired, Failed, Input, Progressed, Succeeded, Unassigned
 from runtime.tasks.lifecycle import TaskLifecycle
@@ -33,7 +33,7 @@ class Lifecycles(Protocol):
         """Restart an exited container by replacing its lifecycle with a new one."""
 
 
-class _Kept:
+class _TrackedReplica:
     """The tracked state of one multi-container replica.
 
     `removed` means that the main container is gone, but this has not been reported to the cluster yet.
@@ -63,7 +63,7 @@ class Replicas:
         self._lifecycles = lifecycles
         self._operations = operations
         self._reporter = reporter
-        self._kept: dict[str, _Kept] = {}
+        self._kept: dict[str, _TrackedReplica] = {}
         # The replicas with volumes that have no holder.
         self._single: dict[str, Desired] = {}
         self._changed: dict[str, None] = {}
@@ -76,12 +76,15 @@ class Replicas:
         kept = self._kept.get(task_id)
         if isinstance(item, Desired):
             if kept is None:
-                if not needs_holder(item.spec) and self._lifecycles.get(labels.beside(task_id, HOLDER)) is None:
+                if (
+                    not needs_holder(item.spec)
+                    and self._lifecycles.get(labels.side_container_id(task_id, NETWORK_HOLDER)) is None
+                ):
                     if item.spec.volumes:
                         self._single[task_id] = item
                     return
                 self._single.pop(task_id, None)
-                kept = self._kept[task_id] = _Kept(item)
+                kept = self._kept[task_id] = _TrackedReplica(item)
             kept.replica.follow(item)
             self._feed_desired(kept)
         elif kept is None:
@@ -90,16 +93,16 @@ class Replicas:
             for name in kept.replica.specs:
                 if self._lifecycles.get(kept.replica.id_of(name)) is not None:
                     self._lifecycles.feed(kept.replica.id_of(name), item)
-            self.note_change(task_id)
+            self.mark_changed(task_id)
 
     def add_holder(self, task_id: str) -> None:
         """Add a holder container to a replica with volumes, unless it already has one."""
         if (desired := self._single.pop(task_id, None)) is not None:
-            kept = self._kept[task_id] = _Kept(desired)
+            kept = self._kept[task_id] = _TrackedReplica(desired)
             self._feed_desired(kept)
-            self.note_change(task_id)
+            self.mark_changed(task_id)
 
-    def _feed_desired(self, kept: _Kept) -> None:
+    def _feed_desired(self, kept: _TrackedReplica) -> None:
         replica, main = kept.replica, self._lifecycles.get(kept.replica.desired.task.id)
         kept.ended = main is not None and main.status.final
         for name in replica.specs:
@@ -109,7 +112,7 @@ class Replicas:
             desired = replica.desired_of(name, main_ended=kept.ended)
             self._lifecycles.feed(desired.task.id, desired)
 
-    def note_change(self, task_id: str) -> None:
+    def mark_changed(self, task_id: str) -> None:
         """Schedule a replica for reconciliation, because the lifecycle of one of its containers received an input."""
         if self._kept and (task_id := labels.replica_of(task_id)) in self._kept:
             self._changed[task_id] = None
@@ -123,17 +126,17 @@ class Replicas:
             changed, self._changed = self._changed, {}
             for task_id in changed:
                 if task_id in self._kept:
-                    with contained(f"container {task_id}"):
-                        self._look(task_id, self._kept[task_id])
+                    with catch_and_report(f"container {task_id}"):
+                        self._reconcile(task_id, self._kept[task_id])
             self._looked.set()
             self._looked = trio.Event()
 
-    def _look(self, task_id: str, kept: _Kept) -> None:
+    def _reconcile(self, task_id: str, kept: _TrackedReplica) -> None:
         members = self._members(kept.replica)
         main = members.get(MAIN)
         if main is not None and main.status.final is not kept.ended:
             self._feed_desired(kept)
-        for step in kept.replica.look(members):
+        for step in kept.replica.check_once(members):
             match step:
                 case RunAgain(name):
                     status = TaskStatus(restart_count=members[name].status.restart_count + 1)
@@ -159,7 +162,7 @@ class Replicas:
         """Stop a container whose network is gone. Its lifecycle then restarts it."""
         log.info("network_gone", container=task_id)
         answer = None
-        with contained(f"container {task_id}"):
+        with catch_and_report(f"container {task_id}"):
             answer = await self._operations.perform(Stop(0, engine_id, None), lambda _: None)
         self._halting.discard(engine_id)
         if isinstance(answer, Succeeded) and self._lifecycles.get(task_id) is not None:
@@ -180,14 +183,14 @@ class Replicas:
             return operation
         replica, name = kept.replica, lifecycle.task_id.removeprefix(kept.replica.id_of(MAIN))[1:]
         if isinstance(operation, Stop):
-            while not lifecycle.wanted and replica.outlasts(name, self._members(replica)):
+            while not lifecycle.wanted and replica.must_wait_to_stop(name, self._members(replica)):
                 await self._looked.wait()
             return operation
         last = ""
         while lifecycle.wanted:
             awaited = replica.before_start(name, self._members(replica))
             if awaited is None:
-                return await self._joined(lifecycle, operation, replica, name)
+                return await self._attach_network(lifecycle, operation, replica, name)
             if awaited.final:
                 return Failed(operation.number, awaited.message, final=True, findings=AWAITS_CONTAINER)
             if awaited.message != last:
@@ -196,7 +199,7 @@ class Replicas:
             await self._looked.wait()
         return None
 
-    async def _joined(
+    async def _attach_network(
         self, lifecycle: TaskLifecycle, operation: Create | Start, replica: Replica, name: str
     ) -> Operation | Failed:
         """Return the operation with the network that the container must join.
@@ -236,7 +239,7 @@ class Replicas:
         kept.reports[task_id] = report
         self._report(kept)
 
-    def _report(self, kept: _Kept) -> None:
+    def _report(self, kept: _TrackedReplica) -> None:
         members = self._members(kept.replica)
         kept.cut_off = kept.replica.is_cut_off(members)
         if MAIN not in members or kept.removed:
@@ -253,8 +256,8 @@ class Replicas:
         kept = self._kept.get(task_id)
         if kept is not None:
             kept.removed = True
-            self.note_change(task_id)
-        elif labels.is_beside(task_id):
+            self.mark_changed(task_id)
+        elif labels.is_side_container(task_id):
             self._lifecycles.feed(task_id, Unassigned())
         else:
             self._reporter.put_removed(task_id)

@@ -15,10 +15,10 @@ from consensus.model.health_check import HealthCheck
 from consensus.model.mounts import ScratchMount
 from consensus.model.restart import RestartPolicy
 from consensus.model.side_container import SETTINGS, SideContainer
-from consensus.model.task import HOLDER
+from consensus.model.task import NETWORK_HOLDER
 from runtime.engine.base import HOLDER_IMAGE
 
-_OF_NETWORK = (
+_NETWORK_FIELDS = (
     "name",
     "namespace",
     "ports",
@@ -66,7 +66,7 @@ def side_specs(spec: AppSpec, run: str) -> Mapping[str, AppSpec]:
     }
     restart = RestartPolicy() if run else spec.restart
     sidecars = {side.name: _side_spec(spec, side, restart, run) for side in spec.sidecars}
-    return {HOLDER: _holder_spec(spec), **inits, **sidecars}
+    return {NETWORK_HOLDER: _holder_spec(spec), **inits, **sidecars}
 
 
 def _holder_spec(spec: AppSpec) -> AppSpec:
@@ -74,7 +74,7 @@ def _holder_spec(spec: AppSpec) -> AppSpec:
         image=HOLDER_IMAGE,
         stop_grace_period="0s",
         scratch=_shared_memory(spec),
-        **{name: getattr(spec, name) for name in _OF_NETWORK},
+        **{name: getattr(spec, name) for name in _NETWORK_FIELDS},
     )
 
 

@@ -38,7 +38,7 @@ def is_new_start(status: TaskStatus, container: ContainerState) -> bool:
     return status.state is not TaskState.RUNNING or other_start or is_interrupted(status)
 
 
-def joined(health_by_service: Mapping[str, Health]) -> Health | dict[str, Health] | None:
+def pack_service_health(health_by_service: Mapping[str, Health]) -> Health | dict[str, Health] | None:
     """Convert per-service health results to a `TaskStatus.service_health` value. "" is the app's own service."""
     if health_by_service.keys() <= {""}:
         return health_by_service.get("")
@@ -57,7 +57,7 @@ def started(
     return replace(
         entered(status, TaskState.RUNNING),
         health=health,
-        service_health=joined(service_health),
+        service_health=pack_service_health(service_health),
         exit_code=None,
         finished_at_s=None,
         started_at_s=container.started_at_s,

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consensus.commands import ReportTasks, TaskReport
 from consensus.log.features import FIELDS_SINCE, FINDINGS
-from consensus.model.task import HOLDER, TaskState, TaskStatus
+from consensus.model.task import NETWORK_HOLDER, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
@@ -88,7 +88,11 @@ class StatusReporter:
         DNS.
         """
         task = self._fsm.state.tasks.get(task_id)
-        return HOLDER in containers and task is not None and task.addresses[0] != containers[HOLDER].ip_address
+        return (
+            NETWORK_HOLDER in containers
+            and task is not None
+            and task.addresses[0] != containers[NETWORK_HOLDER].ip_address
+        )
 
     def _is_urgent(self, task_id: str, status: TaskStatus) -> bool:
         if status.state in _STARTING:

@@ -24,7 +24,7 @@ from consensus.model.anonymous_volume import (
     containers_of,
     keeps_image_volumes,
 )
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.wait import AwaitsWriter, sentence
@@ -45,10 +45,10 @@ log = structlog.get_logger()
 
 _RETRY_S = 10.0
 """Retry delay after a failed adoption or copy."""
-_LOOK_AGAIN_S = 1.0
+_POLL_S = 1.0
 """Poll interval at which a waiting container checks for local changes that the cluster state does not reflect."""
 
-Waiting = Callable[[str, AwaitsWriter | None], None]
+WaitReasonCallback = Callable[[str, AwaitsWriter | None], None]
 """Callback that receives why a container's creation is delayed, and the task that must end first, if any."""
 
 
@@ -95,7 +95,7 @@ class AnonymousVolumes:
         `image_paths` are the image's `VOLUME` paths. No request is made if neither the container nor its replica slot
         has anonymous volumes.
         """
-        state, task, name = self._fsm.state, self._replica(container_id), labels.name_beside(container_id)
+        state, task, name = self._fsm.state, self._replica(container_id), labels.side_container_name(container_id)
         if task is None or state.feature_level < ANONYMOUS_VOLUMES:
             return
         paths = anonymous_paths(state.specs[task.app, task.revision], name, image_paths)
@@ -112,7 +112,7 @@ class AnonymousVolumes:
         if not self._paths(container_id).issuperset(paths):
             raise VolumeBusy("its anonymous volumes are on another node, where its replacement starts")
 
-    async def wait_for_data(self, task_id: str, volumes: Collection[str], waiting: Waiting) -> None:
+    async def wait_for_data(self, task_id: str, volumes: Collection[str], waiting: WaitReasonCallback) -> None:
         """Wait until the data of any adopted volumes among `volumes` has been copied into them.
 
         Raises VolumeBusy if the task should no longer run, or if the data cannot be copied.
@@ -133,7 +133,7 @@ class AnonymousVolumes:
             else:
                 wait = AwaitsWriter(labels.replica_of(holder.labels.get(labels.TASK, "")))
                 waiting(sentence(wait), wait)
-            with trio.move_on_after(_LOOK_AGAIN_S):
+            with trio.move_on_after(_POLL_S):
                 await self._fsm.watch.wait_past(index)
 
     # -- containers with volumes that only the engine knows
@@ -158,7 +158,7 @@ class AnonymousVolumes:
         log.warning("engine_volumes_left", container=container.name, volumes=dict(container.image_volumes))
         return False
 
-    def note_start(self, container: ContainerState) -> None:
+    def on_start(self, container: ContainerState) -> None:
         """Schedule adoption for a started container that has volumes known only to the engine.
 
         Such a container may have been created just before the cluster's feature level was raised.
@@ -167,7 +167,7 @@ class AnonymousVolumes:
         if task is not None and keeps_image_volumes(self._fsm.state.specs[task.app, task.revision]):
             self._due.set()
 
-    def note_removal(self) -> None:
+    def on_container_removal(self) -> None:
         """Schedule pending data copies after a container has been removed."""
         if self._fsm.state.volume_adoptions:
             self._due.set()
@@ -210,7 +210,7 @@ class AnonymousVolumes:
         if not container.writes:
             return
         container_id = container.labels.get(labels.TASK, "")
-        state, task, name = self._fsm.state, self._replica(container_id), labels.name_beside(container_id)
+        state, task, name = self._fsm.state, self._replica(container_id), labels.side_container_name(container_id)
         if task is None or state.feature_level < ANONYMOUS_VOLUMES:
             return
         spec = state.specs[task.app, task.revision]
@@ -219,7 +219,7 @@ class AnonymousVolumes:
             return
         # Earlier versions implemented the anonymous volumes of compose files as scratch directories.
         scratch = (mount for mount in scratch_mounts(settings, task.id, name) if mount.source in container.writes)
-        found = {**container.image_volumes, **{normal(mount.target): mount.source for mount in scratch}}
+        found = {**container.image_volumes, **{normalize_path(mount.target): mount.source for mount in scratch}}
         paths = set(anonymous_paths(spec, name, container.image_volumes)) if found else set()
         claimed = state.task_volumes.get(task.id)
         paths -= {mount.path for mount in (() if claimed is None else claimed.mounts) if mount.container == name}
@@ -288,7 +288,7 @@ class AnonymousVolumes:
         return task if task is not None and task.node_id == self._node_id and not task.run else None
 
     def _paths(self, container_id: str) -> set[str]:
-        name = labels.name_beside(container_id)
+        name = labels.side_container_name(container_id)
         return {mount.path for mount in self.claimed(container_id) if mount.container == name}
 
     async def _record(self, command: AnyCommand) -> None:

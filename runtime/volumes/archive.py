@@ -22,9 +22,9 @@ import zstandard
 from runtime.portable_files import count_hole_bytes
 from runtime.volumes.results import Compression, VolumeContents
 from runtime.volumes.tar_reader import TarReader, UnsafeMember, extract_all
-from runtime.volumes.tar_writer import LEAST_HOLES_BYTES, WARNING, TarWriter
+from runtime.volumes.tar_writer import MIN_HOLE_BYTES, WARNING_PREFIX, TarWriter
 
-PIECE_BYTES = 256 * 1024
+CHUNK_BYTES = 256 * 1024
 _GZIP_LEVEL = 1
 """The fastest level. Level 6, the default, saves a few percent and takes three times as long."""
 _GZIP, _ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
@@ -36,7 +36,7 @@ DUMP_MARKS: Mapping[Compression, bytes] = {
 INDEX_MARK = b"hivemind-index-1\n"
 """The prefix of an incremental backup's index, after decompression."""
 MakeWriter = Callable[[str, Callable[[bytes], object]], TarWriter]
-_PACKED_BYTES = 1024
+_DECOMPRESS_STEP_BYTES = 1024
 """How many compressed zstd bytes are decompressed at a time. Kept small because 4 bytes can expand to 128 KiB of
 zeros.
 """
@@ -69,7 +69,7 @@ def contents(root: Path) -> VolumeContents:
                 inode = status.st_dev, status.st_ino
                 if stat.S_ISREG(status.st_mode) and inode not in seen:
                     hole_bytes = count_hole_bytes(status)
-                    size_bytes += status.st_size - (0 if hole_bytes < LEAST_HOLES_BYTES else hole_bytes)
+                    size_bytes += status.st_size - (0 if hole_bytes < MIN_HOLE_BYTES else hole_bytes)
                     if status.st_nlink > 1:
                         seen.add(inode)
     return VolumeContents(size_bytes, files)
@@ -88,9 +88,9 @@ def write_archive(
         OSError: the disk failed. The error names the file.
         Exception: any error of `write`.
     """
-    sink = cast(BinaryIO, _Sink(write))
+    sink = cast(BinaryIO, _ChunkBuffer(write))
     with require_same_directory(root), open_compressor(sink, compression) as packed:
-        plain = _Sink(packed.write)
+        plain = _ChunkBuffer(packed.write)
         warning = make_writer(str(root), plain.write).write_all()
         plain.flush()
     sink.flush()
@@ -124,14 +124,14 @@ def read_archive(
         ArchiveError: the archive is damaged, truncated or not a tar, or one of its names leads out of `root`.
         OSError: the disk is full or failed.
     """
-    source = Peekable(read)
+    source = PeekableReader(read)
     if any(source.peek(len(mark)).startswith(mark) for mark in DUMP_MARKS.values()):
         raise ArchiveError(
             "this is a dump, not an archive of files: `volume backup-schedule restore` loads dumps, and"
             " `backup export` extracts them"
         )
     with translate_archive_errors():
-        ahead = Peekable(open_decompressor(source))
+        ahead = PeekableReader(open_decompressor(source))
         if ahead.peek(len(INDEX_MARK)) == INDEX_MARK:
             raise ArchiveError(
                 "this is only the index of an incremental backup: `volume backup-schedule restore` also reads its data,"
@@ -156,9 +156,9 @@ def check_archive(read: IO[bytes]) -> str:
     """
     comment = ""
     with translate_archive_errors():
-        for _, member in walk_archive(open_decompressor(Peekable(read))):
+        for _, member in walk_archive(open_decompressor(PeekableReader(read))):
             comment = member.pax_headers.get("comment", "")
-    return comment.removeprefix(WARNING) if comment.startswith(WARNING) else ""
+    return comment.removeprefix(WARNING_PREFIX) if comment.startswith(WARNING_PREFIX) else ""
 
 
 def walk_archive(plain: IO[bytes]) -> Iterator[tuple[tarfile.TarFile, tarfile.TarInfo]]:
@@ -169,7 +169,7 @@ def walk_archive(plain: IO[bytes]) -> Iterator[tuple[tarfile.TarFile, tarfile.Ta
     with TarReader(plain) as tar:
         for member in tar.read_members():
             yield tar, member
-    while plain.read(PIECE_BYTES):
+    while plain.read(CHUNK_BYTES):
         pass
 
 
@@ -192,20 +192,20 @@ def open_compressor(sink: BinaryIO, compression: Compression) -> IO[bytes]:
     return cast(IO[bytes], gzip.GzipFile(fileobj=sink, mode="wb", compresslevel=_GZIP_LEVEL, mtime=0))
 
 
-def compress_pieces(pieces: Iterable[bytes], compression: Compression) -> Iterator[bytes]:
+def compress_chunks(pieces: Iterable[bytes], compression: Compression) -> Iterator[bytes]:
     """Compress a stream of chunks. The trailer is yielded only if `pieces` ends without an error."""
     out = io.BytesIO()
     with open_compressor(out, compression) as packed:
         for piece in pieces:
             packed.write(piece)
-            if out.tell() >= PIECE_BYTES:
+            if out.tell() >= CHUNK_BYTES:
                 yield out.getvalue()
                 out.seek(0)
                 out.truncate()
     yield out.getvalue()
 
 
-def open_decompressor(ahead: Peekable) -> IO[bytes]:
+def open_decompressor(ahead: PeekableReader) -> IO[bytes]:
     """Return a decompressing reader, detecting the format from the first bytes.
 
     Raises:
@@ -219,8 +219,8 @@ def open_decompressor(ahead: Peekable) -> IO[bytes]:
     raise ArchiveError("expected a tar compressed by gzip or zstd")
 
 
-class _Sink:
-    """Buffers small writes into chunks of at least PIECE_BYTES."""
+class _ChunkBuffer:
+    """Buffers small writes into chunks of at least CHUNK_BYTES."""
 
     def __init__(self, write: Callable[[bytes], object]) -> None:
         self._write = write
@@ -228,7 +228,7 @@ class _Sink:
 
     def write(self, data: bytes) -> int:
         self._buffer += data
-        if len(self._buffer) >= PIECE_BYTES:
+        if len(self._buffer) >= CHUNK_BYTES:
             self.flush()
         return len(data)
 
@@ -241,7 +241,7 @@ class _Sink:
 class _ZstdReader:
     """Reads a single zstd frame, and rejects data after it. zstandard's own reader does not notice truncated frames."""
 
-    def __init__(self, inner: Peekable) -> None:
+    def __init__(self, inner: PeekableReader) -> None:
         self._inner = inner
         self._frame = zstandard.ZstdDecompressor().decompressobj()
         self._packed = memoryview(b"")
@@ -251,11 +251,11 @@ class _ZstdReader:
         """Return up to `size` bytes, or b"" at the end. Raises EOFError or zstandard.ZstdError."""
         while len(self._plain) < size and not self._frame.eof:
             if not self._packed:
-                self._packed = memoryview(self._inner.read(PIECE_BYTES))
+                self._packed = memoryview(self._inner.read(CHUNK_BYTES))
             if not self._packed:
                 raise EOFError("the zstd frame is truncated")
-            self._plain += self._frame.decompress(self._packed[:_PACKED_BYTES])
-            self._packed = self._packed[_PACKED_BYTES:]
+            self._plain += self._frame.decompress(self._packed[:_DECOMPRESS_STEP_BYTES])
+            self._packed = self._packed[_DECOMPRESS_STEP_BYTES:]
         if self._frame.eof and (self._frame.unused_data or self._packed or self._inner.read(1)):
             raise EOFError("there is data after the end of the zstd frame")
         plain = bytes(self._plain[:size])
@@ -263,7 +263,7 @@ class _ZstdReader:
         return plain
 
 
-class Peekable:
+class PeekableReader:
     """A reader whose next bytes can be peeked at."""
 
     def __init__(self, inner: IO[bytes]) -> None:

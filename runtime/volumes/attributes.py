@@ -6,9 +6,9 @@ import errno
 import os
 from collections.abc import Mapping
 
-_OF_MACHINE = ("security.selinux", "security.ima", "security.evm")
+_MACHINE_SPECIFIC = ("security.selinux", "security.ima", "security.evm")
 """Labels and signatures from this machine's security policy. They are meaningless on other machines."""
-OWN = "trusted.hivemind."
+HIVEMIND_XATTR_PREFIX = "trusted.hivemind."
 """The prefix of Hivemind's own attributes, which are not part of a volume's data."""
 _UNSUPPORTED = (errno.ENOTSUP, errno.EPERM, errno.EACCES)
 
@@ -37,7 +37,7 @@ def _names(path: str) -> list[str]:
         if error.errno not in _UNSUPPORTED:
             raise
         return []
-    return [name for name in names if name not in _OF_MACHINE and not name.startswith(OWN)]
+    return [name for name in names if name not in _MACHINE_SPECIFIC and not name.startswith(HIVEMIND_XATTR_PREFIX)]
 
 
 def set_attributes(path: str, given: Mapping[str, bytes]) -> None:

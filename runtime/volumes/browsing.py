@@ -21,8 +21,8 @@ from msgspec import Struct
 
 from runtime.volumes.results import PathMissing, PathRefused, VolumeBusy
 
-MOST_ENTRIES = 5000
-ABSENT = "none"
+MAX_ENTRIES = 5000
+ABSENT_VERSION = "none"
 """The version string of a file that does not exist."""
 _NAME_BYTES, _PATH_BYTES = 255, 4096
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -49,7 +49,7 @@ class FileEntry(Struct, frozen=True, kw_only=True):
 class Directory(Struct, frozen=True):
     """A directory listing, sorted by name with directories first.
 
-    `entries` is limited to the first `MOST_ENTRIES`; `total` counts all entries.
+    `entries` is limited to the first `MAX_ENTRIES`; `total` counts all entries.
     """
 
     entries: list[FileEntry]
@@ -67,10 +67,10 @@ def split_path(path: str) -> list[str]:
 
 def list_directory(root: Path, path: str) -> Directory:
     """List a directory in a volume. Raises PathMissing, PathRefused or OSError."""
-    with enter(root, split_path(path)) as folder, os.scandir(folder) as found:
+    with open_directory(root, split_path(path)) as folder, os.scandir(folder) as found:
         names = [(not each.is_dir(follow_symlinks=False), each.name) for each in found]
         entries = []
-        for _, name in heapq.nsmallest(MOST_ENTRIES, names):
+        for _, name in heapq.nsmallest(MAX_ENTRIES, names):
             with suppress(FileNotFoundError):
                 entries.append(_describe(folder, name))
     return Directory(entries, len(names))
@@ -78,7 +78,7 @@ def list_directory(root: Path, path: str) -> Directory:
 
 def open_file(root: Path, path: str) -> IO[bytes]:
     """Open a regular file for reading. Raises PathMissing, PathRefused and OSError."""
-    with _enter_parent(root, path) as (folder, name):
+    with _open_parent(root, path) as (folder, name):
         return os.fdopen(open_regular(folder, name, path, os.O_RDONLY), "rb")
 
 
@@ -97,7 +97,7 @@ def write_file(
 
     Raises PathMissing, PathRefused, VolumeBusy and OSError.
     """
-    with _enter_parent(root, path) as (folder, name):
+    with _open_parent(root, path) as (folder, name):
         _check_version(folder, name, path, version)
         draft = f".hivemind-{secrets.token_hex(8)}"
         try:
@@ -131,7 +131,7 @@ def _overwrite(descriptor: int, new: IO[bytes]) -> None:
 
 
 @contextmanager
-def enter(root: Path, names: list[str]) -> Iterator[int]:
+def open_directory(root: Path, names: list[str]) -> Iterator[int]:
     """Open the directory at the components `names` under `root` without following symlinks; yield its descriptor."""
     folder = os.open(root, _DIRECTORY & ~os.O_NOFOLLOW)
     try:
@@ -151,11 +151,11 @@ def enter(root: Path, names: list[str]) -> Iterator[int]:
 
 
 @contextmanager
-def _enter_parent(root: Path, path: str) -> Iterator[tuple[int, str]]:
+def _open_parent(root: Path, path: str) -> Iterator[tuple[int, str]]:
     """Yield the descriptor of a file's parent directory, and the file's name."""
     if not (names := split_path(path)):
         raise PathRefused("path: expected the path of a file, got the volume's root")
-    with enter(root, names[:-1]) as folder:
+    with open_directory(root, names[:-1]) as folder:
         yield folder, names[-1]
 
 
@@ -188,8 +188,8 @@ def _check_version(folder: int, name: str, path: str, version: str) -> os.stat_r
         status = None
     if status is not None:
         _require_regular(status, path)
-    if version not in ("", ABSENT if status is None else _name_version(status)):
-        what = "exists already" if version == ABSENT else "has changed since it was read"
+    if version not in ("", ABSENT_VERSION if status is None else _name_version(status)):
+        what = "exists already" if version == ABSENT_VERSION else "has changed since it was read"
         raise VolumeBusy(f"{path!r} {what}, and was not changed")
     return status
 

@@ -26,7 +26,7 @@ from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeInUse, VolumeNotFound
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 from runtime.volumes.directories import remove_left_over
 from runtime.volumes.inventory import Findings, compare, is_former, report_of
 from runtime.volumes.pool.volumes import PoolFailed
@@ -41,10 +41,10 @@ SETTLE_S = 60.0
 """How long a newly filled copy may lack a record before it is reported as retained. This node may apply the record's
 log entry later than the proposing node, or a new leader may commit it after the proposer gave up.
 """
-_PER_REPORT = 200
+_MAX_COPIES_PER_REPORT = 200
 
 
-def records_of(state: State) -> dict[str, object]:
+def watched_tables(state: State) -> dict[str, object]:
     """Return the state tables that the cleaner watches, by name."""
     return state.select("volumes", "live_copies", "kept_copies", "discarded_copies", "cluster", "removed_nodes")
 
@@ -85,13 +85,13 @@ class VolumeCleaner:
         state should be up to date, or the reports are useless. Raises EngineError.
         """
         state = self._provider.state()
-        await self._remove_mounts_of_servers()
+        await self._remove_stale_remote_volumes()
         pooled = await self._provider.list_pooled()
         volumes = {**await self._provider.list_plain(), **(pooled or {})}
         if self._inherited is None:
             self._inherited = frozenset(volumes)
         await self._tidy(state, volumes)
-        await self._provider.follow_sizes(pooled or {})
+        await self._provider.apply_size_limits(pooled or {})
         if not records_copies(state):
             await self._clean_legacy(volumes)
             return
@@ -104,8 +104,8 @@ class VolumeCleaner:
         for claim in findings.claims:
             await try_command(self._proposer, claim)
         # Report these before the sizes, which are slow to measure.
-        for start in range(0, max(len(findings.present), len(findings.absent)), _PER_REPORT):
-            part = slice(start, start + _PER_REPORT)
+        for start in range(0, max(len(findings.present), len(findings.absent)), _MAX_COPIES_PER_REPORT):
+            part = slice(start, start + _MAX_COPIES_PER_REPORT)
             await try_command(
                 self._proposer, ReportCopies(self._node_id, tuple(findings.present[part]), tuple(findings.absent[part]))
             )
@@ -154,7 +154,7 @@ class VolumeCleaner:
             self._sizes[found.name] = size
         return size
 
-    async def _remove_mounts_of_servers(self) -> None:
+    async def _remove_stale_remote_volumes(self) -> None:
         """Remove the engine volumes of deleted NFS and network volumes. They hold only mount options, no data."""
         for found in await self._engine.list_volumes(self._own):
             name = found.labels.get(labels.VOLUME)
@@ -195,7 +195,7 @@ class VolumeCleaner:
             if error.temporary and not isinstance(error, PoolFailed):
                 raise
             log.warning("volume_not_removed", volume=name, reason=str(error))
-            note_problem("volume_not_removed", str(error), subject=name)
+            record_problem("volume_not_removed", str(error), subject=name)
             return False
         log.info("volume_removed", volume=name, engine_name=engine_name)
         return True

@@ -19,7 +19,7 @@ from runtime.engine.docker.volume_access import is_reachable
 from runtime.volumes.archive import translate_archive_errors, unpack_tar, walk_archive
 from runtime.volumes.directories import replace_contents
 from runtime.volumes.disk_errors import disk_errors
-from runtime.volumes.engine_copy import PLACE, mounting
+from runtime.volumes.engine_copy import HELPER_MOUNT_PATH, helper_container
 from runtime.volumes.thread_streams import ThreadReader, produce_in_thread
 
 Admit = Callable[[tarfile.TarInfo], bool]
@@ -41,19 +41,22 @@ async def fill_volume(
     source = cast(IO[bytes], ThreadReader(archive, gathers=True))
     with disk_errors(volume.name):
         if os.geteuid() == 0 and is_reachable(volume):
-            unpack = partial(unpack_tar, plain=source, admit=partial(_move, path, skipped, "."))
+            unpack = partial(unpack_tar, plain=source, admit=partial(_rebase_member, path, skipped, "."))
             await trio.to_thread.run_sync(replace_contents, Path(volume.path), unpack)
             return
         await engine.ensure_image(HOLDER_IMAGE)
-        repack = partial(_repack, source, partial(_move, path, skipped, PLACE.lstrip("/")))
-        async with mounting(engine, volume, f"{volume.name}.to", labels) as writer, produce_in_thread(repack) as chunks:
+        repack = partial(_repack, source, partial(_rebase_member, path, skipped, HELPER_MOUNT_PATH.lstrip("/")))
+        async with (
+            helper_container(engine, volume, f"{volume.name}.to", labels) as writer,
+            produce_in_thread(repack) as chunks,
+        ):
             await engine.write_files(writer, "/", chunks)
         # The container is about to be removed, so flush the copy. This helps only if the engine's disk is on this
         # machine.
         await trio.to_thread.run_sync(os.sync)
 
 
-def _move(path: str, skipped: Sequence[str], top: str, member: tarfile.TarInfo) -> bool:
+def _rebase_member(path: str, skipped: Sequence[str], top: str, member: tarfile.TarInfo) -> bool:
     """Rename the member's top directory to `top`, and return whether to include the member."""
     inner = member.name.partition("/")[2]
     member.name = posixpath.join(top, inner).rstrip("/").removeprefix("./")

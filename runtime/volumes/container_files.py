@@ -7,20 +7,20 @@ from pathlib import Path
 import trio
 
 from consensus.model.host_access import TRUST_LABEL, trusts
-from consensus.model.mounts import Mounting, VolumeMount
+from consensus.model.mounts import HasMounts, VolumeMount
 from consensus.model.volume import Volume
 from consensus.queries.confinement import is_confined
 from runtime.engine.access import Access
 from runtime.engine.base import Engine
 from runtime.engine.errors import InvalidSpec, PathNotFound
 from runtime.engine.sub_directories import make_sub_directory
-from runtime.volumes.mounts import is_of_engine
+from runtime.volumes.mounts import needs_engine_volume
 from runtime.volumes.provider import VolumeProvider
-from runtime.volumes.scratch_keeper import ScratchKeeper
+from runtime.volumes.scratch_keeper import ScratchController
 
 
 def require_safe_mounts(
-    engine: Engine, volumes: VolumeProvider, container: Mounting, owner: str, namespace: str
+    engine: Engine, volumes: VolumeProvider, container: HasMounts, owner: str, namespace: str
 ) -> None:
     """Raise InvalidSpec if a `sub_path` mount of a confined app or job, `owner`, could escape its volume."""
     state = volumes.state()
@@ -40,13 +40,13 @@ class ContainerFiles:
     In both methods, `image` is an image that the engine already has, and `fs_group` is the replica's `fs_group`.
     """
 
-    def __init__(self, engine: Engine, volumes: VolumeProvider, scratch: ScratchKeeper) -> None:
+    def __init__(self, engine: Engine, volumes: VolumeProvider, scratch: ScratchController) -> None:
         self._engine = engine
         self._volumes = volumes
         self._scratch = scratch
 
     async def provide(
-        self, container: Mounting, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""
+        self, container: HasMounts, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""
     ) -> None:
         """Create the directories that the container mounts, before it is created.
 
@@ -55,7 +55,7 @@ class ContainerFiles:
         await self._make_sub_directories(container, image)
         await self._scratch.provide(container, task_id, image=image, fs_group=fs_group, name=name)
 
-    async def before_start(self, container: Mounting, *, image: str, fs_group: int | None = None) -> None:
+    async def before_start(self, container: HasMounts, *, image: str, fs_group: int | None = None) -> None:
         """Grant `fs_group` write access to the volumes, and check their `sub_path` directories again.
 
         When the engine creates a container, it fills empty volumes with the image's files and sets their owner. The
@@ -69,12 +69,12 @@ class ContainerFiles:
                     await self._engine.set_access(found, Access(gid=fs_group), image=image)
         await self._make_sub_directories(container, image)
 
-    async def _make_sub_directories(self, container: Mounting, image: str) -> None:
+    async def _make_sub_directories(self, container: HasMounts, image: str) -> None:
         for i, mount in enumerate(container.volumes):
             if mount.sub_path is None:
                 continue
             volume = self._volumes.find(mount.name)
-            if is_of_engine(volume):
+            if needs_engine_volume(volume):
                 found = await self._volumes.engine_volume(mount.name)
                 await self._engine.make_directory(found, mount.sub_path, image=image)
             elif volume is not None:

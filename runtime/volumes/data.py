@@ -25,7 +25,7 @@ from consensus.commands import ReportReversion
 from consensus.model.copy_record import copy_id, is_pooled
 from consensus.queries.copy_records import find_live_copy, records_copies
 from consensus.queries.recovery import describe_missing
-from consensus.queries.undo import describe_keeping
+from consensus.queries.undo import describe_retention
 from consensus.queries.volume_groups import belongs_in_pool, can_have_pool, is_in_pool
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
@@ -40,7 +40,7 @@ from runtime.volumes.folder_sync import sync_folder
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.pool.volumes import PoolFailed
-from runtime.volumes.provider import VolumeProvider, made_whole
+from runtime.volumes.provider import VolumeProvider, recover_interrupted
 from runtime.volumes.results import (
     ArrivedData,
     Compression,
@@ -53,17 +53,17 @@ from runtime.volumes.results import (
 )
 from runtime.volumes.sync_base import read_base, write_base
 from runtime.volumes.tar_writer import TarWriter
-from runtime.volumes.thread_streams import ThreadReader, in_turn
+from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 from runtime.volumes.undo_copies import UndoCopies
 
 log = structlog.get_logger()
 
 _REMOVAL_TIMEOUT_S = 10.0
-_PATIENCE_S = 30.0
+_BUSY_TIMEOUT_S = 30.0
 """How long a move, whose apps are already stopped, waits for a restore or a sync to finish."""
 _POLL_S = 0.1
-_QUEUED_PIECES = 4
-_PIECE_BYTES = 64 << 10
+_MAX_QUEUED_CHUNKS = 4
+_CHUNK_BYTES = 64 << 10
 
 
 class VolumeData:
@@ -82,9 +82,9 @@ class VolumeData:
         with disk_errors(name):
             return await trio.to_thread.run_sync(contents, directory)
 
-    async def measure_pool_room(self) -> int:
+    async def measure_pool_capacity(self) -> int:
         try:
-            return 0 if self._provider.pool is None else await self._provider.pool.measure_room()
+            return 0 if self._provider.pool is None else await self._provider.pool.measure_capacity()
         except (OSError, PoolUnavailable) as error:
             raise VolumeError(f"the storage pool is not available: {error}") from error
 
@@ -108,7 +108,7 @@ class VolumeData:
         moving: bool = False,
         kept: str = "",
         make_writer: MakeWriter = TarWriter,
-    ) -> AsyncIterator[ArchivePieces]:
+    ) -> AsyncIterator[ArchiveChunks]:
         """Stream an archive of the volume in chunks. The iterator raises VolumeError if the archive is incomplete.
 
         Args:
@@ -119,10 +119,10 @@ class VolumeData:
         """
         uses = self._provider.uses
         async with AsyncExitStack() as stack:
-            stack.enter_context(self._exclusive(name) if moving else self._reading(name))
+            stack.enter_context(self._write_lock(name) if moving else self._read_lock(name))
             if moving:
                 stack.enter_context(uses.replacing(name))
-                await uses.refuse_users(name)
+                await uses.require_unused(name)
             found = await self._find(name, kept)
 
             async def finish() -> None:
@@ -131,16 +131,16 @@ class VolumeData:
                 if moving and pieces.warning:
                     raise VolumeBusy(f"a program on node {self._node_id} still writes to volume {name!r}")
                 if moving:
-                    uses.note_sent(name, found.name)
+                    uses.record_sent(name, found.name)
 
             directory = self._directory(name, found)
-            if not moving and await _fits_snapshot(name, found):
-                directory = await stack.enter_async_context(self._freezing(name, directory))
+            if not moving and await _can_snapshot(name, found):
+                directory = await stack.enter_async_context(self._temporary_snapshot(name, directory))
 
             def pack(write: Callable[[bytes], None]) -> str:
                 return write_archive(directory, write, compression, make_writer)
 
-            pieces = ArchivePieces(name, pack, finish, is_snapshot=directory != Path(found.path))
+            pieces = ArchiveChunks(name, pack, finish, is_snapshot=directory != Path(found.path))
             failure: Exception | None = None
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(pieces.make)
@@ -159,14 +159,14 @@ class VolumeData:
 
         The directory is None if snapshots cannot be taken.
         """
-        with self._reading(name):
+        with self._read_lock(name):
             found, pool = await self.locate(name), self._provider.pool
             with disk_errors(name):
                 is_writable = not os.statvfs(found.path).f_flag & os.ST_RDONLY
-            yield found, pool.root / "tmp" if pool and is_writable and await _fits_snapshot(name, found) else None
+            yield found, pool.root / "tmp" if pool and is_writable and await _can_snapshot(name, found) else None
 
     @asynccontextmanager
-    async def _freezing(self, name: str, subvolume: Path) -> AsyncIterator[Path]:
+    async def _temporary_snapshot(self, name: str, subvolume: Path) -> AsyncIterator[Path]:
         """Yield a temporary snapshot of a pooled volume. After a crash, the next daemon deletes the snapshot."""
         assert self._provider.pool is not None
         snapshot = self._provider.pool.root / "tmp" / f"backup-{secrets.token_hex(8)}"
@@ -189,7 +189,7 @@ class VolumeData:
         Containers that are already running continue, and so do backups.
         """
         uses = self._provider.uses
-        with trio.move_on_after(_PATIENCE_S):
+        with trio.move_on_after(_BUSY_TIMEOUT_S):
             while uses.is_changing(name):  # noqa: ASYNC110 (rare, and short)
                 await trio.sleep(_POLL_S)
         if uses.is_changing(name):
@@ -223,10 +223,10 @@ class VolumeData:
             is_kept: if False, remove the copy even on success.
         """
         source = await self.locate(like) if is_clone else None
-        if source is not None and not await _fits_snapshot(like, source):
+        if source is not None and not await _can_snapshot(like, source):
             raise VolumeUnsupported(f"no snapshot of volume {like!r} can be taken")
-        new = self._provider.new_name(name, pooled=self._goes_to_pool(name, like))
-        async with self._filling(name, new):
+        new = self._provider.new_name(name, pooled=self._belongs_in_pool(name, like))
+        async with self._create_copy(name, new):
             with self._engine_errors():
                 if source is None:
                     created = await self._provider.create_copy(name, new, like=like)
@@ -250,13 +250,13 @@ class VolumeData:
         discarded when the restore ends.
         """
         source = await self.locate(origin) if origin and is_pooled(engine_name) else None
-        is_snapshot = source is not None and await _fits_snapshot(origin, source)
+        is_snapshot = source is not None and await _can_snapshot(origin, source)
         created = None if is_resumable is None else await self.find_staged(engine_name)
 
         def is_kept() -> bool:
             return created is not None and is_resumable is not None and is_resumable(Path(created.path))
 
-        async with self._filling(name, engine_name, is_kept):
+        async with self._create_copy(name, engine_name, is_kept):
             with self._engine_errors():
                 if source is not None and is_snapshot:
                     created = await self._provider.create_from(name, engine_name, Path(source.path), like=name)
@@ -275,7 +275,7 @@ class VolumeData:
 
     async def copy_files(self, source: str, copy: VolumeState) -> None:
         """Copy the files of volume `source` into an empty copy created by `staging`."""
-        with self._reading(source), disk_errors(source):
+        with self._read_lock(source), disk_errors(source):
             found = await self.locate(source)
             await trio.to_thread.run_sync(copy_contents, Path(found.path), Path(copy.path))
             await trio.to_thread.run_sync(write_base, Path(copy.path), await self.read_sync_base(source))
@@ -290,7 +290,7 @@ class VolumeData:
     async def holding_unused(self, name: str) -> AsyncIterator[VolumeState]:
         """Yield the live copy, ensuring that no container uses it for the duration of the block."""
         async with self.holding_still(name):
-            await self._provider.uses.refuse_users(name)
+            await self._provider.uses.require_unused(name)
             yield await self.locate(name)
 
     async def sync(self, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
@@ -319,44 +319,44 @@ class VolumeData:
     @asynccontextmanager
     async def _guarding(self, name: str, *, is_write: bool) -> AsyncIterator[tuple[Path, FolderGuard]]:
         uses = self._provider.uses
-        with uses.syncing(name), self._reading(name), disk_errors(name), self._engine_errors():
+        with uses.syncing(name), self._read_lock(name), disk_errors(name), self._engine_errors():
             if uses.is_replacing(name):
                 raise VolumeBusy(f"volume {name!r} is being moved: try again")
             found = await self.locate(name)
             if is_write:
-                uses.note_write(name)
+                uses.record_write(name)
             async with AsyncExitStack() as stack:
-                keep = partial(self._keep, name)
+                keep = partial(self._make_undo_copy, name)
                 yield Path(found.path), FolderGuard(self._engine, self._provider, name, found, keep, stack)
 
     async def _keep_before_upload(self, name: str, path: str) -> str:
         found = await self._find(name)
         with self._engine_errors():
-            lack = await self._undo_copies.explain_lack(found, is_load=False, is_routine=True)
+            lack = await self._undo_copies.explain_no_undo_copy(found, is_load=False, is_routine=True)
         if lack or (volume := self._provider.find(name)) is None:
             return f"the replaced files are not kept: {lack}"
-        await self._keep(name, f"the upload of {path[-100:]}", is_sync=True)
-        return f"the previous data is kept {describe_keeping(self._provider.state(), volume)}"
+        await self._make_undo_copy(name, f"the upload of {path[-100:]}", is_sync=True)
+        return f"the previous data is kept {describe_retention(self._provider.state(), volume)}"
 
     async def list_files(self, name: str, path: str) -> browsing.Directory:
-        with self._reading(name), disk_errors(name):
+        with self._read_lock(name), disk_errors(name):
             directory = self._directory(name, await self._find(name))
             return await trio.to_thread.run_sync(browsing.list_directory, directory, path)
 
     @asynccontextmanager
     async def read_file(self, name: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream a file's contents in chunks, up to the file's current size."""
-        with self._reading(name), disk_errors(name):
+        with self._read_lock(name), disk_errors(name):
             directory = self._directory(name, await self._find(name))
             file = await trio.to_thread.run_sync(browsing.open_file, directory, path)
 
         def read() -> Iterator[bytes]:
             with disk_errors(name):
-                for left in range(os.fstat(file.fileno()).st_size, 0, -_PIECE_BYTES):
-                    yield file.read(min(left, _PIECE_BYTES))
+                for left in range(os.fstat(file.fileno()).st_size, 0, -_CHUNK_BYTES):
+                    yield file.read(min(left, _CHUNK_BYTES))
 
         with file:
-            async with aclosing(in_turn(read())) as pieces:
+            async with aclosing(iterate_in_thread(read())) as pieces:
                 yield pieces
 
     async def write_file(
@@ -382,9 +382,9 @@ class VolumeData:
         """Yield the volume's directory for writing individual files while containers may be using it."""
         if self._provider.uses.is_replacing(name):
             raise VolumeBusy(f"volume {name!r} is being moved or restored: try again")
-        with self._provider.uses.syncing(name), self._reading(name), disk_errors(name):
+        with self._provider.uses.syncing(name), self._read_lock(name), disk_errors(name):
             directory = self._directory(name, await self._find(name))
-            self._provider.uses.note_write(name)
+            self._provider.uses.record_write(name)
             yield directory
 
     async def report_reversion(self, name: str, evidence: str) -> None:
@@ -397,7 +397,7 @@ class VolumeData:
         with disk_errors(name):
             return await trio.to_thread.run_sync(read_base, directory)
 
-    async def explain_lack(self, name: str) -> str:
+    async def explain_no_undo_copy(self, name: str) -> str:
         """Return why no undo copy of the volume can be made before a dump is loaded, or "" if one can."""
         found = await self._find(name)
         try:
@@ -405,23 +405,23 @@ class VolumeData:
         except VolumeUnsupported as error:
             return str(error)
         with disk_errors(name), self._engine_errors():
-            return await self._undo_copies.explain_lack(found, is_load=True)
+            return await self._undo_copies.explain_no_undo_copy(found, is_load=True)
 
     async def keep(self, name: str, cause: str) -> str:
         """Make an undo copy of the volume, which may be in use, and return the copy's ID.
 
         `cause` describes the operation that the copy can undo.
         """
-        return copy_id((await self._keep(name, cause, is_sync=False)).name)
+        return copy_id((await self._make_undo_copy(name, cause, is_sync=False)).name)
 
-    async def _keep(
+    async def _make_undo_copy(
         self, name: str, cause: str, *, is_sync: bool, fill: Callable[[Path], None] | None = None
     ) -> VolumeState:
-        """Create and record a full or partial undo copy; see `folder_guard.Keep`."""
+        """Create and record a full or partial undo copy; see `folder_guard.MakeUndoCopy`."""
         found = await self._find(name)
         new = self._provider.new_name(name, pooled=is_pooled(found.name) and fill is None)
-        with self._reading(name):
-            async with self._filling(name, new):
+        with self._read_lock(name):
+            async with self._create_copy(name, new):
                 with disk_errors(name), self._engine_errors():
                     if fill is not None:
                         created = await self._provider.create_copy(name, new, like=name)
@@ -441,7 +441,7 @@ class VolumeData:
             copy_contents(origin, directory)
             trio.from_thread.run(self._find, source, found.name)
 
-        if await _fits_snapshot(source, found):
+        if await _can_snapshot(source, found):
             return await self._clone(source, origin, name, like)
         async with self._replacing(name, source), self._target(name, like=like) as (directory, new):
             with disk_errors(name):
@@ -453,7 +453,7 @@ class VolumeData:
     async def _clone(self, source: str, subvolume: Path, name: str, like: str) -> ArrivedData:
         """Create a new copy of volume `name` as a snapshot of the subvolume of `source`."""
         new = self._provider.new_name(name, pooled=True)
-        async with self._replacing(name, source), self._filling(name, new):
+        async with self._replacing(name, source), self._create_copy(name, new):
             with self._engine_errors():
                 created = await self._provider.create_from(name, new, subvolume, like=like)
             with disk_errors(name):
@@ -468,7 +468,7 @@ class VolumeData:
             else:
                 found = await self._provider.existing(name)
         if found is not None:
-            return await made_whole(name, found)
+            return await recover_interrupted(name, found)
         state = self._provider.state()
         volume, copy = state.volumes.get(name), find_live_copy(state, name, self._node_id)
         if engine_name or volume is None or copy is None or copy.status == "new":
@@ -489,20 +489,20 @@ class VolumeData:
                 found = await self._provider.engine_volume(name)
             yield self._directory(name, found), ""
             return
-        new = self._provider.new_name(name, pooled=self._goes_to_pool(name, like))
-        async with self._filling(name, new):
+        new = self._provider.new_name(name, pooled=self._belongs_in_pool(name, like))
+        async with self._create_copy(name, new):
             with self._engine_errors():
                 found = await self._provider.create_copy(name, new, like=like)
             yield self._directory(name, found), new
 
-    def _goes_to_pool(self, name: str, like: str) -> bool:
+    def _belongs_in_pool(self, name: str, like: str) -> bool:
         """Return whether a new copy belongs in the storage pool. An unrecorded clone follows its source."""
         state = self._provider.state()
         is_wanted = is_in_pool(state, like) or (name in state.volumes and belongs_in_pool(state, name))
         return is_wanted and can_have_pool(state, self._node_id)
 
     @asynccontextmanager
-    async def _filling(
+    async def _create_copy(
         self, name: str, engine_name: str, is_kept: Callable[[], bool] = lambda: False
     ) -> AsyncIterator[None]:
         """Wrap the creation and filling of a new copy. On failure, remove it unless `is_kept` returns true."""
@@ -556,7 +556,7 @@ class VolumeData:
         return Path(found.path)
 
     @contextmanager
-    def _reading(self, name: str) -> Iterator[None]:
+    def _read_lock(self, name: str) -> Iterator[None]:
         """Hold a shared read lock on the volume.
 
         Readers can overlap, so that a slow backup download does not delay a scheduled backup.
@@ -570,10 +570,10 @@ class VolumeData:
             self._cleaner.in_use -= Counter([name])
 
     @contextmanager
-    def _exclusive(self, name: str) -> Iterator[None]:
+    def _write_lock(self, name: str) -> Iterator[None]:
         if self._cleaner.in_use[name] or self._provider.uses.is_replacing(name):
             raise VolumeBusy(f"volume {name!r} is being copied, restored or backed up")
-        with self._reading(name):
+        with self._read_lock(name):
             self._changing.add(name)
             try:
                 yield
@@ -584,15 +584,15 @@ class VolumeData:
     async def _replacing(self, name: str, *sources: str) -> AsyncIterator[None]:
         uses = self._provider.uses
         with ExitStack() as stack:
-            stack.enter_context(self._exclusive(name))
+            stack.enter_context(self._write_lock(name))
             for source in sources:
-                stack.enter_context(self._reading(source))
+                stack.enter_context(self._read_lock(source))
             stack.enter_context(uses.replacing(name))
-            await uses.refuse_users(name)
+            await uses.require_unused(name)
             yield
 
 
-async def _fits_snapshot(name: str, found: VolumeState) -> bool:
+async def _can_snapshot(name: str, found: VolumeState) -> bool:
     """Return whether a snapshot of the copy can be taken and would include all of its files."""
     if not is_pooled(found.name):
         return False
@@ -617,7 +617,7 @@ def _take_snapshot(subvolume: Path, snapshot: Path) -> bool:
     return True
 
 
-class ArchivePieces(AsyncIterator[bytes]):
+class ArchiveChunks(AsyncIterator[bytes]):
     """Iterates over the chunks of an archive that a worker thread packs, staying a few chunks ahead.
 
     `finish` is called after the last chunk is packed. If it raises VolumeError, the archive is incomplete. After the
@@ -638,7 +638,7 @@ class ArchivePieces(AsyncIterator[bytes]):
         self._finish = finish
         self._name = name
         self._pack = pack
-        self._send, self._receive = trio.open_memory_channel[bytes](_QUEUED_PIECES)
+        self._send, self._receive = trio.open_memory_channel[bytes](_MAX_QUEUED_CHUNKS)
         self._failure: VolumeError | None = None
 
     async def make(self) -> None:

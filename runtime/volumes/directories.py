@@ -24,13 +24,13 @@ from typing import TypeVar
 from consensus import durable
 from runtime.trees import remove_tree
 from runtime.volumes.pool import btrfs, quotas
-from runtime.volumes.tree_copy import TreeCopy, describe
+from runtime.volumes.tree_copy import TreeCopy, apply_metadata
 
 T = TypeVar("T")
 _PREFIX = ".hivemind-new-"
-_UNDO = ".hivemind-undo"
+_UNDO_DIRECTORY = ".hivemind-undo"
 """Directory with a complete copy of the old contents. While it exists, the volume may mix old and new files."""
-_BEFORE = ".hivemind-before-"
+_LEGACY_UNDO_PREFIX = ".hivemind-before-"
 """Prefix of undo copies made by earlier versions, which may be incomplete. They stay until the next replacement."""
 _AT_FDCWD = -100
 _RENAME_EXCHANGE = 2
@@ -47,11 +47,11 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
     new = _new_like(directory)
     try:
         # Third-party archives may have no entry for the root directory itself.
-        describe(str(new), directory.stat(), {})
+        apply_metadata(str(new), directory.stat(), {})
         result = fill(new)
         # Write the new contents to disk before they replace the old ones.
         os.sync()
-        _take_place(new, directory)
+        _swap_in(new, directory)
         durable.sync_directory(directory.parent)
     finally:
         _remove(new)
@@ -60,7 +60,7 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
 
 def is_interrupted(directory: Path) -> bool:
     """Return whether `directory` may mix old and new contents. Fast enough to call from the event loop."""
-    return os.path.exists(directory.parent / _UNDO)
+    return os.path.exists(directory.parent / _UNDO_DIRECTORY)
 
 
 def undo_interrupted(directory: Path) -> None:
@@ -104,7 +104,7 @@ def copy_contents(source: Path, target: Path) -> None:
     TreeCopy(source, target, quiet_s=None).update()
 
 
-def _take_place(new: Path, directory: Path) -> None:
+def _swap_in(new: Path, directory: Path) -> None:
     try:
         _exchange(new, directory)
     except OSError as error:
@@ -121,7 +121,7 @@ def _copy_over(new: Path, directory: Path) -> None:
         copy_contents(directory, before)
         os.sync()
         with _locked(directory):
-            before.rename(directory.parent / _UNDO)
+            before.rename(directory.parent / _UNDO_DIRECTORY)
             durable.sync_directory(directory.parent)
             try:
                 _overwrite(directory, new)
@@ -131,7 +131,7 @@ def _copy_over(new: Path, directory: Path) -> None:
             _drop_undo(directory)
     finally:
         remove_tree(before)
-    for old in directory.parent.glob(f"{_BEFORE}*"):
+    for old in directory.parent.glob(f"{_LEGACY_UNDO_PREFIX}*"):
         remove_tree(old)
 
 
@@ -142,13 +142,13 @@ def _overwrite(directory: Path, source: Path) -> None:
 
 
 def _undo(directory: Path) -> None:
-    _overwrite(directory, directory.parent / _UNDO)
+    _overwrite(directory, directory.parent / _UNDO_DIRECTORY)
     _drop_undo(directory)
 
 
 def _drop_undo(directory: Path) -> None:
     """Delete the undo copy, renaming it first so that a partly deleted copy is never restored."""
-    dropped = (directory.parent / _UNDO).rename(_name_beside(directory))
+    dropped = (directory.parent / _UNDO_DIRECTORY).rename(_name_beside(directory))
     durable.sync_directory(directory.parent)
     remove_tree(dropped)
 

@@ -15,7 +15,7 @@ from runtime.engine.docker.volume_access import is_reachable
 from runtime.engine.errors import ContainerNotFound
 from runtime.volumes.directories import copy_contents, replace_contents
 
-PLACE = "/volume"
+HELPER_MOUNT_PATH = "/volume"
 _REMOVE_TIMEOUT_S = 10.0
 
 
@@ -40,19 +40,21 @@ async def copy_through_engine(
     """
     await engine.ensure_image(HOLDER_IMAGE)
     async with (
-        mounting(engine, source, f"{target.name}.from", labels) as reader,
-        mounting(engine, target, f"{target.name}.to", labels) as writer,
-        engine.read_files(reader, PLACE) as pieces,
+        helper_container(engine, source, f"{target.name}.from", labels) as reader,
+        helper_container(engine, target, f"{target.name}.to", labels) as writer,
+        engine.read_files(reader, HELPER_MOUNT_PATH) as pieces,
     ):
         await engine.write_files(writer, "/", pieces)
 
 
 @asynccontextmanager
-async def mounting(engine: Engine, volume: VolumeState, name: str, labels: Mapping[str, str]) -> AsyncIterator[str]:
-    """Create a temporary helper container that mounts the volume at `PLACE`, and yield its ID."""
+async def helper_container(
+    engine: Engine, volume: VolumeState, name: str, labels: Mapping[str, str]
+) -> AsyncIterator[str]:
+    """Create a temporary helper container that mounts the volume at `HELPER_MOUNT_PATH`, and yield its ID."""
     with suppress(ContainerNotFound):
         await engine.remove(name, force=True)  # The daemon may have been killed during an earlier copy.
-    mount = Mount(kind="volume", source=volume.name, target=PLACE, is_scratch=True)
+    mount = Mount(kind="volume", source=volume.name, target=HELPER_MOUNT_PATH, is_scratch=True)
     spec = ContainerSpec(name=name, image=HOLDER_IMAGE, labels=labels, mounts=(mount,), network="none")
     engine_id = await engine.create(spec)
     try:

@@ -10,7 +10,7 @@ import re
 import tarfile
 from functools import lru_cache
 
-MOST_BYTES = 12 * tarfile.BLOCKSIZE
+MAX_HEADER_BYTES = 12 * tarfile.BLOCKSIZE
 """Maximum size of a file's headers. It fits the longest path on Linux."""
 _BLOCK = tarfile.BLOCKSIZE
 _END = (bytes(100) + tarfile.POSIX_MAGIC).ljust(_BLOCK - 157, b"\0")

@@ -15,17 +15,17 @@ import trio
 
 from consensus.commands import RemoveTasks
 from consensus.model.namespace import short
-from consensus.queries.undo import can_keep_partial, describe_keeping, find_load, get_undo_s
+from consensus.queries.undo import can_keep_partial, describe_retention, find_load, get_undo_s
 from runtime import labels
 from runtime.engine.base import ContainerState, Engine, VolumeState
 from runtime.volumes import folder_undo
 from runtime.volumes.folder_plan import FolderIndex, SyncPlan, is_within
 from runtime.volumes.folder_sync import VolumeFiles
 from runtime.volumes.folder_undo import FILES, Changes
-from runtime.volumes.mirrors.freezer import find_switches, freeze
+from runtime.volumes.mirrors.freezer import find_freezer_files, freeze
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import VolumeBusy
-from runtime.volumes.undo_copies import LONGEST_FREEZE_S, UndoCopies, is_instant
+from runtime.volumes.undo_copies import MAX_FREEZE_S, UndoCopies, can_snapshot
 from runtime.volumes.uses import ALIVE
 
 STOP_MARGIN_S = 60.0
@@ -34,7 +34,7 @@ _POLL_S = 0.1
 _DEPLOY = "a deploy of its folder"
 
 
-class Keep(Protocol):
+class MakeUndoCopy(Protocol):
     async def __call__(self, cause: str, *, is_sync: bool, fill: Callable[[Path], None] | None = None) -> VolumeState:
         """Create and record an undo copy: a full copy, or a partial one that `fill` writes in a thread."""
 
@@ -47,7 +47,13 @@ class FolderGuard:
     """
 
     def __init__(
-        self, engine: Engine, provider: VolumeProvider, name: str, found: VolumeState, keep: Keep, stack: AsyncExitStack
+        self,
+        engine: Engine,
+        provider: VolumeProvider,
+        name: str,
+        found: VolumeState,
+        keep: MakeUndoCopy,
+        stack: AsyncExitStack,
     ) -> None:
         self._engine = engine
         self._provider = provider
@@ -96,12 +102,12 @@ class FolderGuard:
         keep = partial(
             self._keep, f"{_DEPLOY}, which replaced a database" if replaced else _DEPLOY, is_sync=not replaced
         )
-        if get_undo_s(state) and can_keep_partial(state) and not await is_instant(self._found):
+        if get_undo_s(state) and can_keep_partial(state) and not await can_snapshot(self._found):
             kept = await keep(fill=partial(folder_undo.write_partial_copy, changes, volume))
             files = Path(kept.path, FILES)
-        elif not changes.replaced and not (get_undo_s(state) and await is_instant(self._found)):
+        elif not changes.replaced and not (get_undo_s(state) and await can_snapshot(self._found)):
             return "", None
-        elif lack := await UndoCopies(self._engine, self._provider).explain_lack(
+        elif lack := await UndoCopies(self._engine, self._provider).explain_no_undo_copy(
             self._found, is_load=False, is_routine=is_routine
         ):
             if replaced and get_undo_s(state):
@@ -111,13 +117,13 @@ class FolderGuard:
             files = Path((await keep()).path)
         if (row := self._provider.find(self._name)) is None:
             raise VolumeBusy(f"volume {short(self._name)!r} was deleted meanwhile")
-        return f"the previous data is kept {describe_keeping(state, row)}", files
+        return f"the previous data is kept {describe_retention(state, row)}", files
 
     async def _freeze_writers(self) -> None:
         """Freeze the volume's writers, so that they cannot open an idle database while it mixes old and new files."""
         self._stack.enter_context(self._provider.uses.replacing(self._name))
-        switches = await trio.to_thread.run_sync(find_switches, await self._engine.list({}), [self._found.name])
-        await self._stack.enter_async_context(freeze(switches, LONGEST_FREEZE_S))
+        switches = await trio.to_thread.run_sync(find_freezer_files, await self._engine.list({}), [self._found.name])
+        await self._stack.enter_async_context(freeze(switches, MAX_FREEZE_S))
 
     async def _stop(self, *, with_readers: bool) -> None:
         """Stop the volume's containers by having the cluster replace them.

@@ -21,8 +21,8 @@ INDEX = "index.json"
 """The member of a sync archive that holds the FolderIndex. All other members are file contents, named by digest."""
 ROOT = "."
 """Value in `FolderIndex.overwrite` meaning that the user named the folder itself, not a parent directory."""
-_LISTED_STORES = 100
-_LISTED_BYTES = 1024 * 1024
+_MAX_LISTED_STORES = 100
+_MAX_LIST_BYTES = 1024 * 1024
 """Maximum size of each list in a report. The report must fit into one frame of the peer channel."""
 
 
@@ -149,7 +149,7 @@ class SyncPlan(Struct, frozen=True, kw_only=True):
     def report(self, recorded: Mapping[str, Entry] | None) -> SyncReport:
         """Return the report for this plan. `recorded` is the base currently stored for the volume."""
         lists = (sorted({*self.copied, *self.modes}), self.removed, self.conflicts, self.left)
-        copied, removed, conflicts, left = cut = tuple(map(_cut, lists))
+        copied, removed, conflicts, left = cut = tuple(map(_truncate_paths, lists))
         return SyncReport(
             copied=copied,
             removed=removed,
@@ -157,8 +157,8 @@ class SyncPlan(Struct, frozen=True, kw_only=True):
             left=left,
             complete=cut == lists,
             up_to_date=not (self.changes_files or self.conflicts or self.stores.skipped) and self.base == recorded,
-            skipped_databases=self.stores.skipped[:_LISTED_STORES],
-            replaced_databases=self.stores.replaced[:_LISTED_STORES],
+            skipped_databases=self.stores.skipped[:_MAX_LISTED_STORES],
+            replaced_databases=self.stores.replaced[:_MAX_LISTED_STORES],
         )
 
 
@@ -256,8 +256,8 @@ def is_same(one: Entry | None, other: Entry | None) -> bool:
     return (one.kind, one.content) == (other.kind, other.content)
 
 
-def _cut(paths: list[str]) -> list[str]:
-    room = _LISTED_BYTES
+def _truncate_paths(paths: list[str]) -> list[str]:
+    room = _MAX_LIST_BYTES
     for count, path in enumerate(paths):
         if (room := room - len(path.encode()) - 4) < 0:
             return paths[:count]

@@ -29,7 +29,7 @@ _LISTED_FILES = 10
 class VolumeView(Protocol):
     """Read-only access to a volume's files. Symbolic links are never followed."""
 
-    def look(self, path: str) -> Entry | None:
+    def check_once(self, path: str) -> Entry | None:
         """Return the entry at `path`, or None if there is none."""
 
     def peek(self, path: str) -> Entry | None:
@@ -151,13 +151,13 @@ class _Planner:
         if is_named:
             self._plan.replaced += [described] if has_data else []
             # Writers change files as they stop, so files that are currently equal must be sent too.
-            self._mirror(store, paths, present, paths)
+            self._replace_store(store, paths, present, paths)
         elif not (is_live or has_data or self._has_base or self._index.read_only):
             # Containers may have deleted the store, so treat it like ordinary files.
             self._plan.paths -= paths
         elif is_safe:
             self._plan.idle += [store] if has_data else []
-            self._mirror(store, paths, present, edits)
+            self._replace_store(store, paths, present, edits)
         else:
             self._plan.paths |= covering
             self._skip(store, paths | covering, described)
@@ -173,13 +173,13 @@ class _Planner:
     def _is_plain_configuration(self, store: Store, path: str) -> bool:
         if not store.is_configuration(path):
             return False
-        return path in self._index.overwrite or is_same(self._volume.look(path), self._base.get(path))
+        return path in self._index.overwrite or is_same(self._volume.check_once(path), self._base.get(path))
 
     def _differs(self, path: str) -> bool:
         entry, found = self._entries.get(path), self._volume.peek(path)
         if entry is None or found is None or entry.kind != found.kind:
             return entry is not found
-        return not is_same(entry, self._volume.look(path))
+        return not is_same(entry, self._volume.check_once(path))
 
     def _is_live(self, store: Store, paths: set[str], present: Mapping[str, Entry], *, has_data: bool) -> bool:
         """Return whether containers have written to the store, or may do so at any moment."""
@@ -199,7 +199,7 @@ class _Planner:
             return True
         # Compare the newest files first: one difference is enough, and a store may be large.
         for path in sorted(files, key=lambda path: -present[path].modified_at_s):
-            if not is_same(self._volume.look(path), expected[path]):
+            if not is_same(self._volume.check_once(path), expected[path]):
                 return True
         # If the database file is mounted on its own, its WAL is inside the container and not visible in the volume.
         is_alone = store.path in self._index.parts and not is_within(store.directory, self._index.parts)
@@ -213,7 +213,9 @@ class _Planner:
         """
         return any(path == (store.path or ROOT) or store.is_named_by(path) for path in self._index.overwrite)
 
-    def _mirror(self, store: Store, paths: set[str], present: Mapping[str, Entry], copied: Collection[str]) -> None:
+    def _replace_store(
+        self, store: Store, paths: set[str], present: Mapping[str, Entry], copied: Collection[str]
+    ) -> None:
         plan, entries = self._plan, self._entries
         files = sorted(path for path, entry in present.items() if entry.kind == "file")
         owner = present.get(store.path) or (present[files[0]] if files else None)

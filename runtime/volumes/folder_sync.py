@@ -42,9 +42,9 @@ from runtime.volumes.open_files import has_writer
 from runtime.volumes.results import PathMissing, PathRefused, VolumeBusy
 from runtime.volumes.sync_base import read_base, write_base
 
-_MOST_INDEX_BYTES = 128 * 1024 * 1024
+_MAX_INDEX_BYTES = 128 * 1024 * 1024
 """About 700,000 files."""
-_NAMED_DATABASES = 10
+_MAX_NAMED_DATABASES = 10
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _FILE = os.O_NOFOLLOW | os.O_NONBLOCK
 
@@ -84,7 +84,7 @@ def sync_folder(
         def make_plan() -> tuple[SyncPlan, VolumeFiles]:
             volume = VolumeFiles(directory)
             stores = plan_stores(index, base, volume, created_at_s=created_at_s, is_sent=is_sent)
-            plan = plan_sync(index, base, volume.look, created_at_s=created_at_s, stores=stores)
+            plan = plan_sync(index, base, volume.check_once, created_at_s=created_at_s, stores=stores)
             if not (dry_run or plan.conflicts):
                 _check_contents(plan, index, staging)
             return plan, volume
@@ -108,8 +108,8 @@ def sync_folder(
 
 
 def _describe_skipped(skipped: Sequence[FolderDatabase]) -> str:
-    names = ", ".join(each.path or "in this folder" for each in skipped[:_NAMED_DATABASES])
-    more = f" and {len(skipped) - _NAMED_DATABASES} more" if len(skipped) > _NAMED_DATABASES else ""
+    names = ", ".join(each.path or "in this folder" for each in skipped[:_MAX_NAMED_DATABASES])
+    more = f" and {len(skipped) - _MAX_NAMED_DATABASES} more" if len(skipped) > _MAX_NAMED_DATABASES else ""
     return names and f"skipped the live database{'s' * (len(skipped) > 1)} {names}{more}"
 
 
@@ -136,8 +136,8 @@ def save_base(directory: Path, base: Mapping[str, Entry]) -> None:
 def _read_index(staging: Path) -> FolderIndex:
     path = _find_member(staging, INDEX, INDEX)
     try:
-        if path.stat().st_size > _MOST_INDEX_BYTES:
-            raise ValueError(f"expected {_MOST_INDEX_BYTES >> 20} MiB at most")
+        if path.stat().st_size > _MAX_INDEX_BYTES:
+            raise ValueError(f"expected {_MAX_INDEX_BYTES >> 20} MiB at most")
         index = msgspec.json.decode(path.read_bytes(), type=FolderIndex)
         index.check()
     except ValueError as error:
@@ -210,14 +210,14 @@ class VolumeFiles:
         finally:
             os.close(folder)
 
-    def look(self, path: str) -> Entry | None:
+    def check_once(self, path: str) -> Entry | None:
         return self._describe(path, is_read=True)
 
     def peek(self, path: str) -> Entry | None:
         return self._describe(path, is_read=False)
 
     def _describe(self, path: str, *, is_read: bool) -> Entry | None:
-        with _unless_missing(), self._enter(path) as (folder, name):
+        with _suppress_missing(), self._enter(path) as (folder, name):
             if path not in self._seen:
                 self._seen[path] = os.lstat(name, dir_fd=folder)
             if (status := self._seen[path]) is not None:
@@ -228,7 +228,7 @@ class VolumeFiles:
     def list_names(self, path: str) -> frozenset[str]:
         if path not in self._names:
             self._names[path] = frozenset()
-            with _unless_missing(), self._enter(join(path, ".")) as (folder, _):
+            with _suppress_missing(), self._enter(join(path, ".")) as (folder, _):
                 self._names[path] = frozenset(os.listdir(folder))
         return self._names[path]
 
@@ -239,7 +239,7 @@ class VolumeFiles:
 
     def read_head(self, path: str) -> bytes | None:
         if (found := self.peek(path)) is not None and found.kind == "file":
-            with _unless_missing(), suppress(PathMissing, PathRefused), self.open(path) as file:
+            with _suppress_missing(), suppress(PathMissing, PathRefused), self.open(path) as file:
                 return file.read(HEAD_BYTES)
         return None
 
@@ -254,7 +254,10 @@ class VolumeFiles:
         files = [path for path in members if (found := now.peek(path)) is not None and found.kind == "file"]
         if (
             members != list_members(store, self.list_names)
-            or any(_identify(now._seen[path]) != _identify(self._seen.get(path, now._seen[path])) for path in files)
+            or any(
+                _file_identity(now._seen[path]) != _file_identity(self._seen.get(path, now._seen[path]))
+                for path in files
+            )
             or now.is_open_for_writing(files)
         ):
             raise VolumeBusy(
@@ -262,12 +265,12 @@ class VolumeFiles:
             )
 
     def _check(self, path: str, folder: int, name: str) -> os.stat_result | None:
-        """Return the status of `path`, or None if missing. Raises VolumeBusy if it has changed since `look`."""
+        """Return the status of `path`, or None if missing. Raises VolumeBusy if it has changed since `check_once`."""
         try:
             status = os.lstat(name, dir_fd=folder)
         except FileNotFoundError:
             return None
-        if not stat.S_ISDIR(status.st_mode) and _identify(self._seen.get(path)) != _identify(status):
+        if not stat.S_ISDIR(status.st_mode) and _file_identity(self._seen.get(path)) != _file_identity(status):
             raise VolumeBusy(f"a container has just changed {path!r}, so it was not replaced: try again")
         return status
 
@@ -354,12 +357,12 @@ def _write(descriptor: int, source: Path) -> None:
         os.fsync(descriptor)
 
 
-def _identify(status: os.stat_result | None) -> tuple[int, int, int] | None:
+def _file_identity(status: os.stat_result | None) -> tuple[int, int, int] | None:
     return None if status is None else (status.st_ino, status.st_size, status.st_mtime_ns)
 
 
 @contextmanager
-def _unless_missing() -> Iterator[None]:
+def _suppress_missing() -> Iterator[None]:
     """Suppress the errors for a path that does not exist or that passes through a file or a link."""
     try:
         yield

@@ -11,7 +11,7 @@ from msgspec import Struct
 from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.peers.pieces import Download, declare_download, declare_upload
 from runtime.peers.responses import ErrorFamily
-from runtime.volumes.archive import PIECE_BYTES
+from runtime.volumes.archive import CHUNK_BYTES
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.browsing import Directory, FileEntry
@@ -19,7 +19,7 @@ from runtime.volumes.data import VolumeData
 from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.kept.changes import Change
 from runtime.volumes.results import (
-    KINDS,
+    VOLUME_ERROR_TYPES,
     ArchiveRefused,
     ArrivedData,
     Compression,
@@ -29,11 +29,11 @@ from runtime.volumes.results import (
     VolumeError,
     VolumeUnreachable,
 )
-from runtime.volumes.thread_streams import in_turn
+from runtime.volumes.thread_streams import iterate_in_thread
 
 log = structlog.get_logger()
 
-VOLUME_ERRORS = ErrorFamily(VolumeError, VolumeUnreachable, {kind.code: kind for kind in KINDS})
+VOLUME_ERRORS = ErrorFamily(VolumeError, VolumeUnreachable, {kind.code: kind for kind in VOLUME_ERROR_TYPES})
 _READ_TIMEOUT_S = 60.0
 _COPY_TIMEOUT_S = 7 * 86400.0
 """Copying a large volume takes hours. The peer channel detects a failed node within seconds regardless."""
@@ -143,7 +143,7 @@ LIST_FILES = Service("volume.list_files", FileRequest, Directory, _READ_TIMEOUT_
 READ_FILE = declare_download("volume.read_file", FileRequest, VOLUME_ERRORS)
 WRITE_FILE = declare_upload("volume.write_file", FileRequest, WrittenFile, VOLUME_ERRORS, ArchiveRefused)
 USAGE = Service("volume.usage", str, VolumeContents, _READ_TIMEOUT_S, VOLUME_ERRORS)
-POOL_ROOM = Service("volume.pool_room", NOTHING, int, _READ_TIMEOUT_S, VOLUME_ERRORS)
+POOL_CAPACITY = Service("volume.pool_room", NOTHING, int, _READ_TIMEOUT_S, VOLUME_ERRORS)
 """Returns the remaining capacity of the node's storage pool in bytes, even if the pool does not exist yet."""
 COPY = Service("volume.copy", CopyRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 FETCH = Service("volume.fetch", FetchRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
@@ -151,12 +151,12 @@ ARRIVED = Service("volume.arrived", str, NOTHING, _READ_TIMEOUT_S, VOLUME_ERRORS
 """Notifies a node that the cluster state now records whether transferred data belongs there. Only older versions wait
 for this.
 """
-STORED = Service("volume.stored", str, list[StoredBackup], _READ_TIMEOUT_S, VOLUME_ERRORS)
+LIST_STORED_BACKUPS = Service("volume.stored", str, list[StoredBackup], _READ_TIMEOUT_S, VOLUME_ERRORS)
 """Returns the stored backups of a schedule, newest first."""
 RESTORE_STORED = Service("volume.restore_stored", RestoreStoredRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 RESTORE_DUMP = Service("volume.restore_dump", RestoreDumpRequest, LoadedDump, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 """Handled by `DumpRestores`."""
-KEEP_LACK = Service("volume.keep_lack", str, str, _READ_TIMEOUT_S, VOLUME_ERRORS)
+EXPLAIN_NO_UNDO_COPY = Service("volume.keep_lack", str, str, _READ_TIMEOUT_S, VOLUME_ERRORS)
 """Returns why no undo copy of the volume can be made before a dump is loaded, or "" if one can."""
 UNDO_SYNC = Service("volume.undo_sync", UndoSyncRequest, NOTHING, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 SYNC_BASE = declare_download("volume.sync_base", str, VOLUME_ERRORS)
@@ -178,13 +178,13 @@ class VolumeGateway:
         self._nodes = nodes
         self._local = local
         nodes.serve(USAGE, local.usage)
-        nodes.serve(POOL_ROOM, lambda _: local.measure_pool_room())
+        nodes.serve(POOL_CAPACITY, lambda _: local.measure_pool_capacity())
         nodes.serve(COPY, lambda request: local.copy(request.source, request.name))
-        nodes.serve(KEEP_LACK, local.explain_lack)
+        nodes.serve(EXPLAIN_NO_UNDO_COPY, local.explain_no_undo_copy)
         nodes.serve_streaming(SYNC_BASE, self._send_base)
         nodes.serve(FETCH, self._fetch)
         nodes.serve(ARRIVED, _ignore_arrival)
-        nodes.serve(STORED, backups.stored)
+        nodes.serve(LIST_STORED_BACKUPS, backups.stored)
         nodes.serve(RESTORE_STORED, lambda request: backups.restore(request.schedule, request.backup, request.volume))
         nodes.serve_streaming(READ_STORED, lambda request: backups.download(request.schedule, request.backup))
         nodes.serve_streaming(BACKUP, self._pack)
@@ -216,7 +216,9 @@ class VolumeGateway:
     @asynccontextmanager
     async def _send_base(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         base = await self._local.read_sync_base(name) or b""
-        async with aclosing(in_turn(base[at : at + PIECE_BYTES] for at in range(0, len(base), PIECE_BYTES))) as pieces:
+        async with aclosing(
+            iterate_in_thread(base[at : at + CHUNK_BYTES] for at in range(0, len(base), CHUNK_BYTES))
+        ) as pieces:
             yield pieces
 
     async def _fetch_base(self, node_id: str, name: str) -> bytes | None:

@@ -16,7 +16,7 @@ import trio
 
 from consensus.commands import ReportPaths
 from consensus.log.features import COMMANDS_SINCE
-from consensus.model.node import MOST_HOST_PATHS, Node
+from consensus.model.node import MAX_HOST_PATHS, Node
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store import lookups
@@ -26,7 +26,7 @@ from runtime.engine.errors import EngineError
 from runtime.node.reporter import NodeReporter
 from runtime.peers.nodes import Service
 
-LOOK_INTERVAL_S = 2.0
+POLL_INTERVAL_S = 2.0
 FIND_PATHS = Service("node.find_paths", list[str], list[str])
 """Peer service that returns which of the given paths exist."""
 
@@ -50,14 +50,14 @@ class HostPaths:
         before = self.found
         while True:
             sources, began_at_s = _list_sources(self._fsm.state), trio.current_time()
-            paths = sorted(set().union(*sources))[:MOST_HOST_PATHS]
+            paths = sorted(set().union(*sources))[:MAX_HOST_PATHS]
             self.found = await self._check(paths) if paths else {}
             if self.found != before:
                 return
             # Throttle, so that checks use at most a tenth of the time while thousands of apps with host paths are
             # deployed.
             await trio.sleep(min(1.0, 9 * (trio.current_time() - began_at_s)))
-            with trio.move_on_after(LOOK_INTERVAL_S if self.found else math.inf):
+            with trio.move_on_after(POLL_INTERVAL_S if self.found else math.inf):
                 await self._fsm.watch.wait_until(partial(self._has_other_sources, sources))
 
     def _has_other_sources(self, sources: tuple[Collection[str], ...]) -> bool:

@@ -22,11 +22,11 @@ from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import VolumeState
 
-CREATED = "hivemind.volume-created"
+CREATED_LABEL = "hivemind.volume-created"
 """Engine volume label that holds the cluster volume's creation time, in Unix seconds."""
-NAMESPACE = "hivemind.volume-namespace"
+NAMESPACE_LABEL = "hivemind.volume-namespace"
 """Engine volume label that holds the volume's namespace. Copies from before feature level 4 lack it."""
-IDENTIFIED = "hivemind.volume-identified"
+IDENTIFIED_LABEL = "hivemind.volume-identified"
 """Engine volume label, always ``yes``, on copies that were created for a cluster record. Their names are unique."""
 
 
@@ -81,8 +81,8 @@ def compare(
         if known is None or not is_member(state, known.node_id):
             if labels.is_own(found.labels, cluster_id, node_id) and is_legacy_data(state, found, node_id):
                 findings.claims.append(ClaimCopy(found.labels[labels.VOLUME], node_id, engine_name))
-            elif reason := _reason(state, found, cluster_id, node_id, engine_name in inherited):
-                findings.kept.append(_found(state, found, reason))
+            elif reason := _retention_reason(state, found, cluster_id, node_id, engine_name in inherited):
+                findings.kept.append(_to_found_copy(state, found, reason))
         elif known.node_id != node_id:
             continue
         elif isinstance(known, DiscardedCopy):
@@ -100,7 +100,7 @@ def report_of(copy: KeptCopy | DiscardedCopy, reason: KeptReason) -> FoundCopy:
 def is_legacy_data(state: State, found: VolumeState, node_id: str) -> bool:
     """Return whether the engine volume `found` holds data that containers mounted before feature level 4."""
     volume = state.volumes.get(found.labels[labels.VOLUME])
-    if volume is None or volume.type != "local" or IDENTIFIED in found.labels:
+    if volume is None or volume.type != "local" or IDENTIFIED_LABEL in found.labels:
         return False
     if find_live_copy(state, volume.name, node_id) is not None:
         return False
@@ -109,15 +109,17 @@ def is_legacy_data(state: State, found: VolumeState, node_id: str) -> bool:
 
 def is_former(volume: Volume, found: VolumeState) -> bool:
     """Return whether `found` was created for an earlier volume with the same name as `volume`."""
-    return found.labels.get(CREATED, repr(volume.created_at_s)) != repr(volume.created_at_s)
+    return found.labels.get(CREATED_LABEL, repr(volume.created_at_s)) != repr(volume.created_at_s)
 
 
 def _is_on_each_node(state: State, name: str) -> bool:
     specs = (state.apps[app].spec for app in state.get_members(lookups.APPS_BY_TRAIT, "global"))
-    return any(mount.may_mean(name) for spec in specs for mount in spec.all_volumes)
+    return any(mount.may_refer_to(name) for spec in specs for mount in spec.all_volumes)
 
 
-def _reason(state: State, found: VolumeState, cluster_id: str, node_id: str, inherited: bool) -> KeptReason | None:
+def _retention_reason(
+    state: State, found: VolumeState, cluster_id: str, node_id: str, inherited: bool
+) -> KeptReason | None:
     """Return why this node retains an unrecorded copy, or None if another daemon on the engine may own it."""
     cluster, owner = found.labels.get(labels.CLUSTER), found.labels.get(labels.NODE, "")
     if cluster != cluster_id:
@@ -131,8 +133,8 @@ def _reason(state: State, found: VolumeState, cluster_id: str, node_id: str, inh
     return "former_node" if inherited and not is_legacy_data(state, found, owner) else None
 
 
-def _found(state: State, found: VolumeState, reason: KeptReason) -> FoundCopy:
+def _to_found_copy(state: State, found: VolumeState, reason: KeptReason) -> FoundCopy:
     name = found.labels[labels.VOLUME]
     volume = state.volumes.get(name)
-    namespace = found.labels.get(NAMESPACE) or split(name)[0] or (DEFAULT if volume is None else volume.namespace)
+    namespace = found.labels.get(NAMESPACE_LABEL) or split(name)[0] or (DEFAULT if volume is None else volume.namespace)
     return FoundCopy(volume=name, namespace=namespace, engine_name=found.name, reason=reason)

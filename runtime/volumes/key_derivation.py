@@ -14,7 +14,7 @@ import threading
 from collections import OrderedDict
 
 KEY_BYTES = 32
-_MOST_KEYS = 1024
+_MAX_CACHED_KEYS = 1024
 _SCRYPT = 0
 """The value of argon2id's operation count that selects scrypt instead."""
 _CHILD = """
@@ -47,13 +47,13 @@ def derive(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -
     A cached key is returned immediately. Otherwise the call blocks, and waits for any other derivation to finish first.
     """
     request = passphrase, salt, operations, memory_bytes
-    if (key := _recall(request)) is not None:
+    if (key := _get_cached(request)) is not None:
         return key
     with _child_lock:
-        key = _recall(request) or _run_child(*request)
+        key = _get_cached(request) or _run_child(*request)
         with _keys_lock:
             _keys[request] = key
-            if len(_keys) > _MOST_KEYS:
+            if len(_keys) > _MAX_CACHED_KEYS:
                 _keys.popitem(last=False)
     return key
 
@@ -63,7 +63,7 @@ def derive_scrypt(passphrase: bytes, salt: bytes, cost: int) -> bytes:
     return derive(passphrase, salt, _SCRYPT, cost << 10)
 
 
-def _recall(request: _Request) -> bytes | None:
+def _get_cached(request: _Request) -> bytes | None:
     with _keys_lock:
         if request in _keys:
             _keys.move_to_end(request)

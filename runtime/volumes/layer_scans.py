@@ -16,12 +16,12 @@ from msgspec import Struct, field
 from runtime.container_access import ContainerGone, EngineTrouble, LayerData, LayerRequest
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 log = structlog.get_logger()
 
 _SCAN_TIMEOUT_S = 60.0
-_REST_FACTOR = 20
+_CACHE_TIME_FACTOR = 20
 """A result is cached for this multiple of its scan's duration, so an open dashboard keeps the engine only 5 % busy."""
 _MAX_PARALLEL_SCANS = 2
 
@@ -76,11 +76,11 @@ class LayerScanner:
     async def _scan(self, scan: _Scan) -> None:
         started_at_s = trio.current_time()
         try:
-            with contained("scan of a container's files"), trio.move_on_after(_SCAN_TIMEOUT_S):
+            with catch_and_report("scan of a container's files"), trio.move_on_after(_SCAN_TIMEOUT_S):
                 await self._read(scan)
         finally:
             now_s = trio.current_time()
-            scan.due_at_s = now_s + _REST_FACTOR * (now_s - started_at_s)
+            scan.due_at_s = now_s + _CACHE_TIME_FACTOR * (now_s - started_at_s)
             scan.done.set()
 
     async def _read(self, scan: _Scan) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from consensus.model.mounts import BindMount, Mounting, VolumeMount
+from consensus.model.mounts import BindMount, HasMounts, VolumeMount
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from runtime.engine.base import Mount
@@ -15,7 +15,7 @@ from runtime.volumes.scratch import scratch_mounts
 
 
 def container_mounts(
-    container: Mounting,
+    container: HasMounts,
     task_id: str,
     *,
     find_volume: Callable[[str], Volume | None],
@@ -28,13 +28,13 @@ def container_mounts(
     engine's name for a volume.
     """
     return (
-        *(mount_of(mount, find_volume(mount.name), engine_name(mount.name)) for mount in container.volumes),
+        *(to_engine_mount(mount, find_volume(mount.name), engine_name(mount.name)) for mount in container.volumes),
         *map(_bind, container.binds),
         *scratch_mounts(container, task_id, name),
     )
 
 
-def mount_of(mount: VolumeMount, volume: Volume | None, engine_name: str) -> Mount:
+def to_engine_mount(mount: VolumeMount, volume: Volume | None, engine_name: str) -> Mount:
     """Return the engine mount for `mount`. A volume that the cluster does not know is mounted as a local volume."""
     read_only = mount.read_only or (volume is not None and volume.is_read_only)
     name = short(mount.name)
@@ -60,7 +60,7 @@ def _bind(mount: BindMount) -> Mount:
     return Mount(kind="bind", source=mount.host_path, target=mount.mount_path, read_only=mount.read_only)
 
 
-def is_of_engine(volume: Volume | None) -> bool:
+def needs_engine_volume(volume: Volume | None) -> bool:
     """Return whether `volume` needs an engine volume, which must exist before the container is created."""
     return volume is None or volume.type in ("local", "nfs", "network", "folder")
 

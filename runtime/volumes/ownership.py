@@ -14,7 +14,9 @@ from runtime.volumes.provider import VolumeProvider
 _MAX_PASSWD_BYTES = 1 << 20
 
 
-async def give_added_volumes(engine: Engine, volumes: VolumeProvider, task_id: str, engine_id: str, image: str) -> None:
+async def chown_added_volumes(
+    engine: Engine, volumes: VolumeProvider, task_id: str, engine_id: str, image: str
+) -> None:
     """Make the main container's user own the root of each added volume, if root currently owns it.
 
     The engine leaves a new volume owned by root unless the image contains its path. It sets the owner when it creates

@@ -31,7 +31,7 @@ from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeNotFound
-from runtime.supervision.containment import contain, explain
+from runtime.supervision.containment import explain, report_error
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.data import VolumeData
@@ -49,10 +49,10 @@ log = structlog.get_logger()
 SHORT_PASS_S = 2.0
 """Once a pass takes less than this, the apps are stopped for the final pass."""
 RETRY_S = 5.0
-REST_S = 3600.0
+FAILURE_COOLDOWN_S = 3600.0
 """Cooldown after a move that stopped the apps and then failed. Further moves of the volumes fail immediately."""
 _POLL_S = 0.1
-_MOST_PASSES = 8
+_MAX_PASSES = 8
 _CLEAN_UP_S = 10.0
 
 Key = tuple[str, float]
@@ -67,7 +67,7 @@ def is_worth_another_pass(durations_s: Sequence[float], short_s: float = SHORT_P
     """
     if not durations_s:
         return True
-    if durations_s[-1] < short_s or len(durations_s) >= _MOST_PASSES:
+    if durations_s[-1] < short_s or len(durations_s) >= _MAX_PASSES:
         return False
     return len(durations_s) <= 3 or durations_s[-1] < 0.8 * durations_s[-2]
 
@@ -90,7 +90,7 @@ class PoolMoves:
         proposer: Proposer,
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
-        self._parts = _Parts(engine, provider, cleaner, data, pool, fsm, proposer, {})
+        self._parts = _MoveContext(engine, provider, cleaner, data, pool, fsm, proposer, {})
         self._fsm = fsm
         self._caught_up = caught_up
 
@@ -120,10 +120,10 @@ def _list_moves(state: State, node_id: str) -> dict[Key, VolumeGroup]:
     }
 
 
-class _Parts(Struct, frozen=True):
+class _MoveContext(Struct, frozen=True):
     """Dependencies and state shared by all moves.
 
-    `late_failures` maps a volume to the end of its cooldown (REST_S) and the reason for the failure.
+    `late_failures` maps a volume to the end of its cooldown (FAILURE_COOLDOWN_S) and the reason for the failure.
     """
 
     engine: Engine
@@ -136,7 +136,7 @@ class _Parts(Struct, frozen=True):
     late_failures: dict[str, tuple[float, str]]
 
 
-class _Staged(Struct, frozen=True):
+class _StagedCopy(Struct, frozen=True):
     """The in-progress copy of `source`.
 
     It is in the pool's `tmp` directory, so a crash leaves nothing that looks like a volume.
@@ -150,12 +150,12 @@ class _Staged(Struct, frozen=True):
 class _Move:
     """The move of one volume group. Its task is cancelled when the handover leaves the state, for any reason."""
 
-    def __init__(self, parts: _Parts, group: VolumeGroup, key: Key) -> None:
+    def __init__(self, parts: _MoveContext, group: VolumeGroup, key: Key) -> None:
         self._parts = parts
         self._provider = provider = parts.provider
         self._key = key
         self._group = group
-        self._staged: dict[str, _Staged] = {}
+        self._staged: dict[str, _StagedCopy] = {}
         # The names are deterministic, so the next daemon can remove the leftovers of a crash.
         self._engine_names = {
             name: unique_name(provider.cluster_id, provider.node_id, name, repr(key), pooled=True)
@@ -166,7 +166,7 @@ class _Move:
         for engine_name in self._engine_names.values():
             self._parts.cleaner.filling(engine_name)
         try:
-            await self._give_up(await self._attempt())
+            await self._abort(await self._attempt())
         finally:
             with trio.move_on_after(_CLEAN_UP_S, shield=True):
                 await self._clean_up()
@@ -182,7 +182,7 @@ class _Move:
             problem = await self._copy_and_switch()
             if not self._read_group().is_stopping:
                 return problem
-            failures[first] = trio.current_time() + REST_S, problem
+            failures[first] = trio.current_time() + FAILURE_COOLDOWN_S, problem
         return failures[first][1]
 
     async def _copy_and_switch(self) -> str:
@@ -195,7 +195,7 @@ class _Move:
         except OSError as error:
             return f"the files cannot be copied to the storage pool: {error}"
         except Exception as error:
-            contain(f"move of volume {self._group.volumes[0]} into the pool", error)
+            report_error(f"move of volume {self._group.volumes[0]} into the pool", error)
             return explain(error)
 
     def _read_group(self) -> VolumeGroup:
@@ -203,7 +203,7 @@ class _Move:
         self._group = _list_moves(self._provider.state(), self._provider.node_id).get(self._key, self._group)
         return self._group
 
-    def _list_outside(self) -> list[str]:
+    def _list_unpooled(self) -> list[str]:
         """Return the group's volumes that are not yet in the pool."""
         state, node_id = self._provider.state(), self._provider.node_id
         copies = (find_live_copy(state, name, node_id) for name in self._read_group().volumes)
@@ -224,7 +224,7 @@ class _Move:
                 # The earlier passes miss the writes made during the wait.
                 began_s, durations_s = trio.current_time(), []
             elif not is_worth_another_pass(durations_s):
-                await self._refuse_strangers()
+                await self._reject_unmanaged_writers()
                 await try_command(
                     self._parts.proposer, StopForHandover(self._group.id, self._read_group().epoch, self._key[1])
                 )
@@ -244,14 +244,14 @@ class _Move:
     async def _stage(self) -> None:
         """Check that the data fits, and create an empty subvolume for each volume."""
         pool, total_bytes = self._parts.pool, 0
-        for name in self._list_outside():
+        for name in self._list_unpooled():
             source = await self._parts.data.locate(name)
             total_bytes += await self._measure(name, source)
             subvolume = pool.root / "tmp" / f"move-{secrets.token_hex(8)}"
             await trio.to_thread.run_sync(btrfs.create_subvolume, subvolume)
             tree = TreeCopy(Path(source.path), subvolume, checkpoint=trio.from_thread.check_cancelled)
-            self._staged[name] = _Staged(source, subvolume, tree)
-        await pool.make_room(total_bytes)
+            self._staged[name] = _StagedCopy(source, subvolume, tree)
+        await pool.ensure_free_space(total_bytes)
 
     async def _measure(self, name: str, source: VolumeState) -> int:
         """Return the volume's allocated bytes. Raises OSError if that exceeds its size limit, which the pool
@@ -267,12 +267,12 @@ class _Move:
 
     async def _copy_once(self) -> bool:
         """Run one copy pass over all volumes, and return whether no concurrent change was detected."""
-        exact = [await trio.to_thread.run_sync(self._staged[name].tree.update) for name in self._list_outside()]
+        exact = [await trio.to_thread.run_sync(self._staged[name].tree.update) for name in self._list_unpooled()]
         # Sync after early passes too, so that little is left to write while the apps are stopped.
         await trio.to_thread.run_sync(btrfs.sync, self._parts.pool.root)
         return all(exact)
 
-    async def _refuse_strangers(self) -> None:
+    async def _reject_unmanaged_writers(self) -> None:
         """Raise VolumeBusy if a container that this node does not manage writes to the volumes."""
         for container, own in await self._list_writers():
             if not own:
@@ -290,24 +290,24 @@ class _Move:
     async def _switch(self) -> str:
         """Run the final pass, and ask the cluster to switch to the new copies. Returns only if it refuses."""
         async with AsyncExitStack() as stack:
-            for name in self._list_outside():
+            for name in self._list_unpooled():
                 await stack.enter_async_context(self._parts.data.holding_still(name))
-            stack.callback(self._note_switched)
+            stack.callback(self._mark_superseded)
             # Also check the engine below: a container may outlive the cluster's record of its task.
             await self._wait_until(lambda: not list_placed_users(self._provider.state(), self._read_group()))
             while await self._list_writers():
-                await self._refuse_strangers()
+                await self._reject_unmanaged_writers()
                 await trio.sleep(_POLL_S)
-            names = self._list_outside()
+            names = self._list_unpooled()
             for name in names:
-                await self._provider.uses.refuse_users(name)
+                await self._provider.uses.require_unused(name)
             if not await self._copy_once():
                 raise VolumeBusy("files have changed although no container of the volumes was running")
             for name in names:
                 await self._create(name, self._staged[name])
             return await self._finish()
 
-    def _note_switched(self) -> None:
+    def _mark_superseded(self) -> None:
         """Mark the old copies as superseded, so that restarting the apps here does not count as a write to them.
 
         Such a write would prevent their removal.
@@ -315,20 +315,20 @@ class _Move:
         for name, engine_name in self._engine_names.items():
             copy = find_live_copy(self._provider.state(), name, self._provider.node_id)
             if copy is not None and copy.engine_name == engine_name:
-                self._provider.uses.note_superseded(name)
+                self._provider.uses.record_superseded(name)
 
-    async def _create(self, name: str, staged: _Staged) -> None:
+    async def _create(self, name: str, staged: _StagedCopy) -> None:
         if (await self._parts.data.locate(name)).name != staged.source.name:
             raise VolumeBusy(f"the data of volume {short(name)!r} was replaced during the backup")
         created = await self._provider.create_from(name, self._engine_names[name], staged.subvolume, like=name)
         await trio.to_thread.run_sync(copy_base, Path(staged.source.path), Path(created.path))
-        self._provider.uses.note_sent(name, staged.source.name)
+        self._provider.uses.record_sent(name, staged.source.name)
 
     async def _finish(self) -> str:
         """Propose the switch. The cluster accepts it once the stopped tasks are reported as gone."""
         while True:
             await self._wait_until(lambda: not list_placed_users(self._provider.state(), self._read_group()))
-            group, names = self._group, {name: self._engine_names[name] for name in self._list_outside()}
+            group, names = self._group, {name: self._engine_names[name] for name in self._list_unpooled()}
             attempt = await try_command(
                 self._parts.proposer, FinishHandover(group.id, group.epoch, self._key[1], names)
             )
@@ -336,7 +336,7 @@ class _Move:
                 return attempt.problem
             await trio.sleep(_POLL_S)
 
-    async def _give_up(self, problem: str) -> None:
+    async def _abort(self, problem: str) -> None:
         """Keep proposing to cancel the handover, until the state reflects that."""
         log.warning("volumes_not_pooled", volumes=self._group.volumes, reason=problem)
         while True:

@@ -33,12 +33,12 @@ from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import ContainerNotFound, EngineError, InvalidSpec
-from runtime.supervision.problems import end_problem, note_problem
+from runtime.supervision.problems import end_problem, record_problem
 from runtime.user_urls import UserUrls
 from runtime.volumes.directories import is_interrupted, undo_interrupted
 from runtime.volumes.folder_undo import is_unfinished, roll_back_unfinished
-from runtime.volumes.inventory import CREATED, IDENTIFIED, NAMESPACE, is_legacy_data
-from runtime.volumes.mounts import driver_options, is_of_engine
+from runtime.volumes.inventory import CREATED_LABEL, IDENTIFIED_LABEL, NAMESPACE_LABEL, is_legacy_data
+from runtime.volumes.mounts import driver_options, needs_engine_volume
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.pool.volumes import PooledVolumes, PoolFailed
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
@@ -106,7 +106,7 @@ class VolumeProvider:
 
         Volumes that need no engine volume are omitted. Raises the same errors as `engine_volume`.
         """
-        names = dict.fromkeys(mount.name for mount in mounts if is_of_engine(self.find(mount.name)))
+        names = dict.fromkeys(mount.name for mount in mounts if needs_engine_volume(self.find(mount.name)))
         return {name: (await self.engine_volume(name)).name for name in names}
 
     async def engine_volume(self, name: str) -> VolumeState:
@@ -124,16 +124,16 @@ class VolumeProvider:
                 raise InvalidSpec(f"volume {name}: this node cannot download the project's files")
             return await self._provide_folder(volume)
         if not records_copies(self.state()):
-            return await made_whole(name, await self._provide_legacy(name))
+            return await recover_interrupted(name, await self._provide_legacy(name))
         if volume is not None and volume.is_remote:
             # An engine volume's options cannot change, so a new server address needs a new engine volume.
             address = await self._resolve_server(volume) if volume.is_guarded else ""
             if self.find(name) != volume:
-                raise _changed(name)
+                raise _data_replaced_error(name)
             seed = f"{volume.created_at_s!r}@{address}" if address else repr(volume.created_at_s)
             return await self._create(name, self._unique_name(name, seed), address=address)
         try:
-            return await made_whole(name, await self._provide_copy(name))
+            return await recover_interrupted(name, await self._provide_copy(name))
         except PoolFailed as error:
             raise VolumeBusy(f"waits for volume {name!r}: {error}") from error
 
@@ -206,7 +206,7 @@ class VolumeProvider:
         """
         return await self._create_pooled(name, engine_name, like, source)
 
-    async def follow_sizes(self, pooled: Mapping[str, VolumeState]) -> None:
+    async def apply_size_limits(self, pooled: Mapping[str, VolumeState]) -> None:
         """Apply each volume's current size limit to its live copy among `pooled`."""
         state = self.state()
         for found in pooled.values():
@@ -218,7 +218,7 @@ class VolumeProvider:
                     await self._require_pool().limit(found, volume.size_bytes)
                 except PoolFailed as error:
                     log.warning("volume_not_limited", volume=name, reason=str(error))
-                    note_problem("volume_not_limited", str(error), subject=name)
+                    record_problem("volume_not_limited", str(error), subject=name)
                 else:
                     end_problem("volume_not_limited", subject=name)
 
@@ -256,21 +256,21 @@ class VolumeProvider:
         if copy.status != "present":
             await self.record(name, ReportCopies(self.node_id, present=names))
         if not labels.is_own(found.labels, self.cluster_id, self.node_id):
-            await self._refuse_strangers(name, found)
+            await self._reject_unmanaged_writers(name, found)
         if self._live(name).engine_name != found.name:
-            raise _changed(name)
+            raise _data_replaced_error(name)
         return found
 
     def _live(self, name: str) -> LiveCopy:
         copy = find_live_copy(self.state(), name, self.node_id)
         if copy is None:
-            raise _changed(name)
+            raise _data_replaced_error(name)
         return copy
 
     def _volume(self, name: str) -> Volume:
         volume = self.find(name)
         if volume is None:
-            raise _changed(name)
+            raise _data_replaced_error(name)
         return volume
 
     async def _report_missing(self, copy: LiveCopy, names: tuple[CopyName, ...]) -> None:
@@ -281,7 +281,7 @@ class VolumeProvider:
                 # The cleaner reports it later. The task's message must name the missing data, not the missing leader.
                 log.warning("missing_volume_not_reported", volume=copy.volume, reason=str(error))
 
-    async def _refuse_strangers(self, name: str, found: VolumeState) -> None:
+    async def _reject_unmanaged_writers(self, name: str, found: VolumeState) -> None:
         """Raise VolumeBusy if a container that this node does not manage still writes to the copy.
 
         Containers of this machine's former node or cluster may still be running on a copy that used to be theirs.
@@ -303,7 +303,7 @@ class VolumeProvider:
 
     async def _legacy(self, name: str) -> VolumeState | None:
         volumes = await self._engine.list_volumes({**self._own, labels.VOLUME: name})
-        return next((each for each in volumes if IDENTIFIED not in each.labels and not each.on_demand), None)
+        return next((each for each in volumes if IDENTIFIED_LABEL not in each.labels and not each.on_demand), None)
 
     async def _provide_legacy(self, name: str) -> VolumeState:
         """Provide the volume under its legacy engine name.
@@ -332,7 +332,7 @@ class VolumeProvider:
         # volumes.
         return str(min(addresses, key=lambda address: (address.version, int(address))))
 
-    def _open_passwords(self, volume: Volume | None) -> Volume | None:
+    def _decrypt_passwords(self, volume: Volume | None) -> Volume | None:
         """Return `volume` with the passwords in its mount options decrypted. Raises InvalidSpec on failure."""
         if volume is None or volume.mount_options_sealed is None:
             return volume
@@ -352,8 +352,8 @@ class VolumeProvider:
             return await self._create_pooled(name, engine_name, like)
         volume, own = self.find(like or name), self._make_labels(name, like, legacy=legacy)
         if volume is not None and volume.is_guarded and not address:
-            raise _changed(name)
-        options = dict(driver_options(self._open_passwords(volume), address))
+            raise _data_replaced_error(name)
+        options = dict(driver_options(self._decrypt_passwords(volume), address))
         try:
             return await self._engine.create_volume(engine_name, labels=own, options=options)
         except InvalidSpec as error:
@@ -381,13 +381,16 @@ class VolumeProvider:
     def _make_labels(self, name: str, like: str, *, legacy: bool = False) -> dict[str, str]:
         volume, own = self.find(like or name), {**self._own, labels.VOLUME: name}
         if (itself := self.find(name)) is not None:
-            own[CREATED] = repr(itself.created_at_s)
+            own[CREATED_LABEL] = repr(itself.created_at_s)
         if not legacy:
-            own |= {IDENTIFIED: "yes", NAMESPACE: split(name)[0] or (DEFAULT if volume is None else volume.namespace)}
+            own |= {
+                IDENTIFIED_LABEL: "yes",
+                NAMESPACE_LABEL: split(name)[0] or (DEFAULT if volume is None else volume.namespace),
+            }
         return own
 
 
-async def made_whole(name: str, found: VolumeState) -> VolumeState:
+async def recover_interrupted(name: str, found: VolumeState) -> VolumeState:
     """Roll back any restore or sync that a crash interrupted, and return `found`. Raises VolumeBusy."""
     directory = Path(found.path)
     if is_unfinished(directory):
@@ -431,5 +434,5 @@ def _has_vanished(directory: str) -> bool:
     return sees_files and not os.path.lexists(directory)
 
 
-def _changed(name: str) -> VolumeBusy:
+def _data_replaced_error(name: str) -> VolumeBusy:
     return VolumeBusy(f"the data of volume {name!r} was replaced during the backup")

@@ -117,7 +117,7 @@ class PathRefused(VolumeError):
     code: ClassVar[str] = "path"
 
 
-KINDS = (
+VOLUME_ERROR_TYPES = (
     PathMissing,
     PathRefused,
     VolumeUnreachable,

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
-from consensus.model.mounts import Mounting, ScratchMount
+from consensus.model.mounts import HasMounts, ScratchMount
 from consensus.model.quantity import memory_bytes
 from runtime import labels
 from runtime.engine.base import Mount
@@ -31,7 +31,7 @@ class ScratchVolume(Struct, frozen=True):
     options: Mapping[str, str]
 
 
-def scratch_volumes(container: Mounting, task_id: str, name: str = "") -> Iterator[ScratchVolume]:
+def scratch_volumes(container: HasMounts, task_id: str, name: str = "") -> Iterator[ScratchVolume]:
     """Yield the scratch volumes to create before the container. `name` is as in `scratch_mounts`."""
     for i, mount in enumerate(container.scratch):
         if not _is_tmpfs(mount):
@@ -41,7 +41,7 @@ def scratch_volumes(container: Mounting, task_id: str, name: str = "") -> Iterat
         yield ScratchVolume(_anonymous_name(task_id, name, i), None, {})
 
 
-def scratch_mounts(container: Mounting, task_id: str, name: str = "") -> Iterator[Mount]:
+def scratch_mounts(container: HasMounts, task_id: str, name: str = "") -> Iterator[Mount]:
     """Yield the engine mounts for a container's scratch directories and anonymous volumes.
 
     `name` identifies a sidecar or init container, and is empty for the main container.

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import structlog
 import trio
 
-from consensus.model.mounts import Mounting
+from consensus.model.mounts import HasMounts
 from runtime import labels
 from runtime.engine.access import Access
 from runtime.engine.base import Engine
@@ -17,7 +17,7 @@ from runtime.volumes.scratch import scratch_volumes
 log = structlog.get_logger()
 
 
-class ScratchKeeper:
+class ScratchController:
     """Creates this node's scratch volumes, and removes those of ended tasks.
 
     `is_here(task_id)` returns whether the task is assigned to this node or has containers here. `is_adopted(name)`
@@ -42,7 +42,7 @@ class ScratchKeeper:
         self._ended = trio.Event()
 
     async def provide(
-        self, container: Mounting, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""
+        self, container: HasMounts, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""
     ) -> None:
         """Create any missing scratch volumes for a container. The arguments are as in `ContainerFiles.provide`."""
         if not (container.scratch or container.anonymous_volumes):

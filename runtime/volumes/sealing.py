@@ -21,16 +21,16 @@ from runtime.volumes import key_derivation
 from runtime.volumes.backups.store import StoreError
 
 MAGIC = b"hivemind-sealed-1\n"
-PIECE_BYTES = 256 * 1024
+CHUNK_BYTES = 256 * 1024
 OPERATIONS, MEMORY_BYTES = pwhash.argon2id.OPSLIMIT_MODERATE, pwhash.argon2id.MEMLIMIT_MODERATE
 """The parameters of argon2id. They are part of the format."""
 _LENGTH_BYTES = 4
-_MOST_BYTES = PIECE_BYTES + stream.crypto_secretstream_xchacha20poly1305_ABYTES
+_MAX_SEALED_CHUNK_BYTES = CHUNK_BYTES + stream.crypto_secretstream_xchacha20poly1305_ABYTES
 SALT_BYTES = pwhash.argon2id.SALTBYTES
 _HEADER_BYTES = stream.crypto_secretstream_xchacha20poly1305_HEADERBYTES
 _FINAL = stream.crypto_secretstream_xchacha20poly1305_TAG_FINAL
 _State = stream.crypto_secretstream_xchacha20poly1305_state
-_NO_END = "the archive is truncated: its end is missing"
+_TRUNCATED_MESSAGE = "the archive is truncated: its end is missing"
 
 
 class SealBroken(Exception):
@@ -75,26 +75,26 @@ class Sealer:
     def seal(self, data: bytes) -> bytes:
         """Add plaintext, and return any ciphertext that is ready."""
         self._waiting += data
-        while len(self._waiting) > PIECE_BYTES:
-            self._push(bytes(self._waiting[:PIECE_BYTES]), stream.crypto_secretstream_xchacha20poly1305_TAG_MESSAGE)
-            del self._waiting[:PIECE_BYTES]
-        return self._given()
+        while len(self._waiting) > CHUNK_BYTES:
+            self._push(bytes(self._waiting[:CHUNK_BYTES]), stream.crypto_secretstream_xchacha20poly1305_TAG_MESSAGE)
+            del self._waiting[:CHUNK_BYTES]
+        return self._take_output()
 
     def finish(self) -> bytes:
         """Return the remaining ciphertext, including the final chunk."""
         self._push(bytes(self._waiting), _FINAL)
-        return self._given()
+        return self._take_output()
 
     def _push(self, piece: bytes, tag: int) -> None:
         sealed = stream.crypto_secretstream_xchacha20poly1305_push(self._state, piece, tag=tag)
         self._out += len(sealed).to_bytes(_LENGTH_BYTES, "big") + sealed
 
-    def _given(self) -> bytes:
+    def _take_output(self) -> bytes:
         out, self._out = bytes(self._out), bytearray()
         return out
 
 
-def opened(sealed: IO[bytes], passphrase: bytes | Key) -> Iterator[bytes]:
+def decrypt_chunks(sealed: IO[bytes], passphrase: bytes | Key) -> Iterator[bytes]:
     """Decrypt a sealed archive whose MAGIC has already been read, and yield the plaintext in chunks.
 
     Raises SealBroken, or KeyUnavailable if a key must be derived from a passphrase and cannot be.
@@ -108,11 +108,11 @@ def opened(sealed: IO[bytes], passphrase: bytes | Key) -> Iterator[bytes]:
                 break
             piece, tag = stream.crypto_secretstream_xchacha20poly1305_pull(state, chunk)
     if tag != _FINAL:
-        raise SealBroken(_NO_END)
+        raise SealBroken(_TRUNCATED_MESSAGE)
 
 
 def find_key(sealed: IO[bytes], passphrase: bytes) -> Key:
-    """Return the key that decrypts the start of an archive. Arguments and errors are as in `opened`."""
+    """Return the key that decrypts the start of an archive. Arguments and errors are as in `decrypt_chunks`."""
     with _translate_errors():
         return _open_start(sealed, passphrase)[0]
 
@@ -123,7 +123,7 @@ def _open_start(sealed: IO[bytes], passphrase: bytes | Key) -> tuple[Key, _State
     if len(header) < _HEADER_BYTES:
         raise SealBroken("the archive is truncated: its header is incomplete")
     if (chunk := _read_chunk(sealed)) is None:
-        raise SealBroken(_NO_END)
+        raise SealBroken(_TRUNCATED_MESSAGE)
 
     def pull(key: Key) -> tuple[Key, _State, tuple[bytes, int]]:
         state = _State()
@@ -143,7 +143,7 @@ def _read_chunk(sealed: IO[bytes]) -> bytes | None:
     """Return the next encrypted chunk, or None at the end."""
     if not (length := read_exactly(sealed, _LENGTH_BYTES)):
         return None
-    if (size := int.from_bytes(length, "big")) > _MOST_BYTES:
+    if (size := int.from_bytes(length, "big")) > _MAX_SEALED_CHUNK_BYTES:
         raise CryptoError(f"a chunk of {size} bytes")
     return read_exactly(sealed, size)
 

@@ -16,16 +16,16 @@ import zlib
 from pathlib import Path
 
 from consensus import durable
-from runtime.volumes.attributes import OWN
+from runtime.volumes.attributes import HIVEMIND_XATTR_PREFIX
 from runtime.volumes.pool import btrfs
 
-_HEAD = f"{OWN}base"
+_HEAD = f"{HIVEMIND_XATTR_PREFIX}base"
 """Attribute that holds the name and count of the record's parts. Written last, so a crash leaves one complete
 record.
 """
 _PART_BYTES = 3800
 """An attribute must fit into a btrfs node, which is at least 4 KiB."""
-_MOST_PARTS = 900
+_MAX_PARTS = 900
 """A file's attribute names must fit into 64 KiB to be listed, and two records briefly coexist during a write."""
 
 
@@ -47,23 +47,25 @@ def read_base(directory: Path) -> bytes | None:
         if error.errno != errno.ENODATA:
             raise
         return None
-    return zlib.decompress(b"".join(os.getxattr(directory, f"{OWN}{name}.{part}") for part in range(int(count))))
+    return zlib.decompress(
+        b"".join(os.getxattr(directory, f"{HIVEMIND_XATTR_PREFIX}{name}.{part}") for part in range(int(count)))
+    )
 
 
 def write_base(directory: Path, base: bytes | None) -> None:
     """Replace the record durably, or remove it if `base` is None."""
     packed = b"" if base is None else zlib.compress(base)
     starts, name = range(0, len(packed), _PART_BYTES), secrets.token_hex(2)
-    is_inside = base is not None and len(starts) <= _MOST_PARTS and _has_attributes(directory)
+    is_inside = base is not None and len(starts) <= _MAX_PARTS and _has_attributes(directory)
     if base is not None and not is_inside:
         durable.write(locate_base(directory), base)
     if _has_attributes(directory):
-        former = [key for key in os.listxattr(directory) if key.startswith(OWN)]
-        while any(key.startswith(f"{OWN}{name}.") for key in former):
+        former = [key for key in os.listxattr(directory) if key.startswith(HIVEMIND_XATTR_PREFIX)]
+        while any(key.startswith(f"{HIVEMIND_XATTR_PREFIX}{name}.") for key in former):
             name = secrets.token_hex(2)
         if is_inside:
             for part, start in enumerate(starts):
-                os.setxattr(directory, f"{OWN}{name}.{part}", packed[start : start + _PART_BYTES])
+                os.setxattr(directory, f"{HIVEMIND_XATTR_PREFIX}{name}.{part}", packed[start : start + _PART_BYTES])
             os.setxattr(directory, _HEAD, f"{name} {len(starts)}".encode())
         for key in sorted(former, key=lambda key: key != _HEAD):
             if key != _HEAD or not is_inside:

@@ -19,7 +19,7 @@ from typing import IO, Self, cast
 from runtime.tar_headers import BoundedMember
 from runtime.volumes import file_headers
 from runtime.volumes.attributes import set_attributes
-from runtime.volumes.tar_writer import ATTRIBUTE
+from runtime.volumes.tar_writer import XATTR_PAX_PREFIX
 
 _HOLE = bytes(64 * 1024)
 _READ_BYTES = 64 * 1024
@@ -77,7 +77,7 @@ class _StrictMember(BoundedMember):
         source, member = cast(_ForwardReader, tar.fileobj), cls()
         # Global headers apply to every member, which only tarfile handles.
         if not tar.pax_headers and (
-            size := file_headers.decode_file_headers(source.peek(file_headers.MOST_BYTES), member)
+            size := file_headers.decode_file_headers(source.peek(file_headers.MAX_HEADER_BYTES), member)
         ):
             member.offset, member.offset_data = source.tell(), source.tell() + size
             source.read(size)
@@ -253,9 +253,9 @@ def _unescape(found: re.Match[str]) -> str:
 
 def _set_attributes(path: str, member: tarfile.TarInfo) -> None:
     given = {
-        _ESCAPE.sub(_unescape, name.removeprefix(ATTRIBUTE)): text.encode("utf-8", "surrogateescape")
+        _ESCAPE.sub(_unescape, name.removeprefix(XATTR_PAX_PREFIX)): text.encode("utf-8", "surrogateescape")
         for name, text in member.pax_headers.items()
-        if name.startswith(ATTRIBUTE)
+        if name.startswith(XATTR_PAX_PREFIX)
     }
     set_attributes(path, given)
 

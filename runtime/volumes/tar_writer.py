@@ -20,17 +20,17 @@ from runtime.portable_files import READ_UNFOLLOWED, count_hole_bytes, read_at, t
 from runtime.volumes.attributes import attributes
 from runtime.volumes.file_headers import encode_file_headers
 
-ATTRIBUTE = "SCHILY.xattr."
+XATTR_PAX_PREFIX = "SCHILY.xattr."
 """The prefix of extended attribute keywords in pax headers."""
-WARNING = "hivemind-warning: "
+WARNING_PREFIX = "hivemind-warning: "
 """The prefix of the pax comment, on a tar's last member, that carries a warning about the archive."""
-LEAST_HOLES_BYTES = 64 * 1024
-_PIECE_BYTES = 256 * 1024
-_NAMED_FILES = 5
+MIN_HOLE_BYTES = 64 * 1024
+_CHUNK_BYTES = 256 * 1024
+_MAX_NAMED_FILES = 5
 _PATH_MAX = 4096
 _ESCAPED = re.compile("[%=\udc80-\udcff]")
 """Characters of an attribute name that must be escaped in a pax keyword, including bytes that are not UTF-8."""
-_CHANGED = (errno.ENOENT, errno.ENOTDIR, errno.ENXIO)
+_CHANGED_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.ENXIO)
 """Errors that mean a file was deleted, or replaced by one of another type, since its directory was listed."""
 _TYPES = {
     stat.S_IFREG: tarfile.REGTYPE,
@@ -43,7 +43,7 @@ _TYPES = {
 """Sockets are omitted, because they are useless without their process."""
 
 
-Parts = list[tuple[int, int]]
+DataRegions = list[tuple[int, int]]
 """The offset and size of each data region (non-hole) of a file."""
 
 
@@ -161,8 +161,8 @@ class TreeWalker(ABC):
     def _describe_shrunk(self) -> str:
         if not self._shrunk:
             return ""
-        names = ", ".join(repr(name.removeprefix("./")) for name in self._shrunk[:_NAMED_FILES])
-        more = len(self._shrunk) - _NAMED_FILES
+        names = ", ".join(repr(name.removeprefix("./")) for name in self._shrunk[:_MAX_NAMED_FILES])
+        more = len(self._shrunk) - _MAX_NAMED_FILES
         return (
             f"{names}{f' and {more} more' if more > 0 else ''} shrank during the backup, which has zeros in place of"
             " the missing end; a volume in the storage pool is backed up from a snapshot"
@@ -187,7 +187,9 @@ class TreeWalker(ABC):
                 below = sorted(os.listdir(self._folder.enter(name)), key=type(self)._order) if is_folder else []
                 target = os.readlink(path).replace(os.sep, "/") if stat.S_ISLNK(status.st_mode) else ""
             except OSError as error:
-                if error.errno not in _CHANGED and not (error.errno == errno.EINVAL and not os.path.islink(path)):
+                if error.errno not in _CHANGED_ERRNOS and not (
+                    error.errno == errno.EINVAL and not os.path.islink(path)
+                ):
                     raise
                 return []
             self.files += not is_folder
@@ -212,7 +214,7 @@ class TarWriter(TreeWalker):
         if warning := self.walk():
             # A pax header needs a member, and all readers accept a repeated directory.
             top = _describe(".", os.stat(self._root), attributes(self._root))
-            top.pax_headers = {**top.pax_headers, "comment": WARNING + warning}
+            top.pax_headers = {**top.pax_headers, "comment": WARNING_PREFIX + warning}
             self._write(encode_member(top))
         self._write(bytes(2 * tarfile.BLOCKSIZE))
         return warning
@@ -231,7 +233,7 @@ class TarWriter(TreeWalker):
             self._write(encode_member(member))
 
     def _add_contents(self, name: str, descriptor: int, status: os.stat_result, given: Mapping[str, bytes]) -> None:
-        if parts := find_parts(descriptor, status):
+        if parts := find_data_regions(descriptor, status):
             self._sparse_files += 1
             self._write(encode_sparse(_describe(name, status, given), parts, status.st_size, self._sparse_files))
         else:
@@ -244,11 +246,11 @@ class TarWriter(TreeWalker):
         if file.has_shrunk:
             self._shrunk.append(name)
 
-    def _add_data(self, name: str, file: FileReader, status: os.stat_result, parts: Parts) -> None:
+    def _add_data(self, name: str, file: FileReader, status: os.stat_result, parts: DataRegions) -> None:
         """Add the bytes of a regular file, after its headers."""
         for start, size in parts:
-            for at in range(start, start + size, _PIECE_BYTES):
-                self._write(file.read(at, min(_PIECE_BYTES, start + size - at)))
+            for at in range(start, start + size, _CHUNK_BYTES):
+                self._write(file.read(at, min(_CHUNK_BYTES, start + size - at)))
 
 
 def _open_unfollowed(path: str) -> int:
@@ -281,7 +283,7 @@ def describe_member(
     member.mode, member.uid, member.gid = numbers
     # tarfile encodes text with escaped bytes as binary.
     headers = {
-        ATTRIBUTE + _ESCAPED.sub(lambda found: f"%{ord(found[0]) & 0xFF:X}", key): value.decode(
+        XATTR_PAX_PREFIX + _ESCAPED.sub(lambda found: f"%{ord(found[0]) & 0xFF:X}", key): value.decode(
             "utf-8", "surrogateescape"
         )
         for key, value in given.items()
@@ -306,13 +308,13 @@ def _encode_file(name: str, status: os.stat_result, given: Mapping[str, bytes]) 
     return encode_member(member)
 
 
-def find_parts(descriptor: int, status: os.stat_result) -> Parts:
+def find_data_regions(descriptor: int, status: os.stat_result) -> DataRegions:
     """Return the data regions of a sparse file, or an empty list if the file should be read whole."""
     return list(_find_data(descriptor, status.st_size)) if is_sparse(status) else []
 
 
 def is_sparse(status: os.stat_result) -> bool:
-    return status.st_size >= LEAST_HOLES_BYTES and count_hole_bytes(status) >= LEAST_HOLES_BYTES
+    return status.st_size >= MIN_HOLE_BYTES and count_hole_bytes(status) >= MIN_HOLE_BYTES
 
 
 def _find_data(descriptor: int, size: int) -> Iterator[tuple[int, int]]:
@@ -334,7 +336,7 @@ def _find_data(descriptor: int, size: int) -> Iterator[tuple[int, int]]:
     yield size, 0
 
 
-def encode_sparse(member: tarfile.TarInfo, parts: Parts, size: int, number: int) -> bytes:
+def encode_sparse(member: tarfile.TarInfo, parts: DataRegions, size: int, number: int) -> bytes:
     """Return the headers and the map of a file with holes, in version 1.0 of GNU tar's format."""
     layout = "".join([f"{len(parts)}\n", *(f"{start}\n{length}\n" for start, length in parts)]).encode()
     layout += bytes(-len(layout) % tarfile.BLOCKSIZE)

@@ -12,9 +12,9 @@ import trio
 
 from runtime.waiting import open_plain_nursery
 
-_QUEUED_PIECES = 4
+_MAX_QUEUED_CHUNKS = 4
 _BUFFER_BYTES = 64 * 1024
-_GATHERED_BYTES = 1 << 20
+_MAX_GATHERED_BYTES = 1 << 20
 
 
 class ThreadReader:
@@ -27,7 +27,7 @@ class ThreadReader:
 
     def __init__(self, pieces: AsyncIterator[bytes], *, gathers: bool = False) -> None:
         self._pieces = pieces
-        self._most_gathered_bytes = _GATHERED_BYTES if gathers else 0
+        self._most_gathered_bytes = _MAX_GATHERED_BYTES if gathers else 0
         self.received_bytes = 0
         self._ahead = memoryview(b"")
         self._ended = False
@@ -56,16 +56,16 @@ class ThreadReader:
         return b"".join(gathered)
 
 
-async def in_turn(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def iterate_in_thread(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
     """Iterate over a blocking iterator in a worker thread, skipping empty chunks."""
     filled = filter(None, pieces)
     while piece := await trio.to_thread.run_sync(next, filled, b""):
         yield piece
 
 
-def join_pieces(pieces: Iterable[bytes], size: int) -> Iterator[bytes]:
+def rechunk(pieces: Iterable[bytes], size: int) -> Iterator[bytes]:
     """Re-split a stream into chunks of `size` bytes. Each hop costs about the same per chunk, whatever its size."""
-    return iter(partial(open_pieces(pieces).read, size), b"")
+    return iter(partial(open_chunks(pieces).read, size), b"")
 
 
 @asynccontextmanager
@@ -77,7 +77,7 @@ async def produce_in_thread(
     The producer runs at most a few chunks ahead of the reader. The iterator ends only if `produce` succeeds. An error
     in `produce` cancels the block, and is then raised.
     """
-    send, receive = trio.open_memory_channel[bytes](_QUEUED_PIECES)
+    send, receive = trio.open_memory_channel[bytes](_MAX_QUEUED_CHUNKS)
 
     async def run() -> None:
         await trio.to_thread.run_sync(produce, lambda piece: trio.from_thread.run(send.send, piece))
@@ -113,12 +113,12 @@ async def read_ahead(pieces: Iterator[bytes]) -> AsyncIterator[Iterator[bytes]]:
         yield consume(ahead)
 
 
-def open_pieces(pieces: Iterable[bytes]) -> IO[bytes]:
+def open_chunks(pieces: Iterable[bytes]) -> IO[bytes]:
     """Wrap an iterable of chunks in a buffered file. Small reads are cheap, and only the last read is short."""
-    return io.BufferedReader(_RawPieces(pieces), _BUFFER_BYTES)
+    return io.BufferedReader(_RawChunkReader(pieces), _BUFFER_BYTES)
 
 
-class _RawPieces(io.RawIOBase):
+class _RawChunkReader(io.RawIOBase):
     def __init__(self, pieces: Iterable[bytes]) -> None:
         self._pieces = filter(None, pieces)
         self._ahead = memoryview(b"")

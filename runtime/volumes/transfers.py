@@ -26,7 +26,7 @@ from runtime.volumes.results import VolumeBusy, VolumeError
 
 log = structlog.get_logger()
 
-_COMPLETE_CHANGES = 1000
+_UNTRUNCATED_CHANGES_LIMIT = 1000
 """A list with fewer changes than this cannot have been truncated, even if its paths have the maximum length."""
 
 
@@ -128,7 +128,9 @@ class DataTransfers:
     async def _is_unchanged(self, engine_id: str, path: str) -> bool:
         """Return whether the container has certainly written nothing below `path`, apart from its mounts."""
         changes = await self._engine.list_changes(engine_id)
-        return len(changes) < _COMPLETE_CHANGES and not any(each != path and is_within(each, path) for each in changes)
+        return len(changes) < _UNTRUNCATED_CHANGES_LIMIT and not any(
+            each != path and is_within(each, path) for each in changes
+        )
 
     async def _fill(self, row: DataTransfer, path: str, engine_id: str, target: VolumeState) -> None:
         from runtime.volumes.container_copy import fill_volume

@@ -28,7 +28,7 @@ QUIET_S = 30.0
 """A file that changed less than this long before it was read is compared again in the next pass. The kernel sets the
 ctime when a write begins, so the data may arrive later; after 30 s the kernel gives up on a disk.
 """
-_STAMPING = frozenset({0xEF53, 0x58465342, 0x9123683E})
+_RELIABLE_CTIME_FILESYSTEMS = frozenset({0xEF53, 0x58465342, 0x9123683E})
 """Magic numbers of ext4, XFS and btrfs, which update the ctime on the first write to a clean page of a mapped file."""
 _WRITE_AND_WAIT = 1 | 2 | 4
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -92,8 +92,8 @@ class TreeCopy:
         """
         self._linked, self._taken, self._is_exact = {}, set(), True
         with _closing(os.open(self._source, os.O_RDONLY | os.O_DIRECTORY)) as root:
-            self._trusts_stamps = self._quiet_s is not None and _read_magic(root) in _STAMPING
-            folders = [_File("", os.fstat(root), attributes(f"{_locate(root)}/."))]
+            self._trusts_stamps = self._quiet_s is not None and _read_magic(root) in _RELIABLE_CTIME_FILESYSTEMS
+            folders = [_File("", os.fstat(root), attributes(f"{_descriptor_path(root)}/."))]
             waiting = [""]
             while waiting:
                 path = waiting.pop()
@@ -105,7 +105,7 @@ class TreeCopy:
         # ACL.
         for each in reversed(folders):
             self._checkpoint()
-            describe(self._target + each.path, each.status, each.attributes)
+            apply_metadata(self._target + each.path, each.status, each.attributes)
         return self._is_exact
 
     @contextmanager
@@ -130,7 +130,7 @@ class TreeCopy:
             self._checkpoint()
             # O_PATH pins the inode without opening it, which is safe even if a device has just replaced the file.
             with self._unless_replaced(), _closing(os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=folder)) as handle:
-                file = _File(f"{path}/{name}", os.fstat(handle), attributes(f"{_locate(folder)}/{name}"))
+                file = _File(f"{path}/{name}", os.fstat(handle), attributes(f"{_descriptor_path(folder)}/{name}"))
                 self._update_entry(handle, file)
                 if stat.S_ISDIR(file.status.st_mode):
                     inner.append(file)
@@ -138,7 +138,7 @@ class TreeCopy:
 
     def _update_entry(self, handle: int, file: _File) -> None:
         status, place = file.status, self._target + file.path
-        old, inode = _look(place), (status.st_dev, status.st_ino)
+        old, inode = _lstat_or_none(place), (status.st_dev, status.st_ino)
         if stat.S_ISSOCK(status.st_mode):
             _remove(place)
         elif stat.S_ISDIR(status.st_mode):
@@ -150,7 +150,7 @@ class TreeCopy:
                 _remove(place)
                 os.link(self._linked[inode], place, follow_symlinks=False)
         else:
-            if old is None or old.st_ino in self._taken or not _can_become(place, old, handle, status):
+            if old is None or old.st_ino in self._taken or not _can_update_in_place(place, old, handle, status):
                 _remove(place)
                 old = _create(place, handle, status)
                 self._stamps.pop(old.st_ino, None)
@@ -159,8 +159,8 @@ class TreeCopy:
             if status.st_nlink > 1:
                 self._linked[inode] = place
             if not stat.S_ISREG(status.st_mode):
-                describe(place, status, file.attributes)
-            elif self._stamps.get(old.st_ino) != _stamp(status):
+                apply_metadata(place, status, file.attributes)
+            elif self._stamps.get(old.st_ino) != _pack_change_stamp(status):
                 self._update_file(handle, file, old)
 
     def _update_file(self, handle: int, file: _File, old: os.stat_result) -> None:
@@ -168,7 +168,7 @@ class TreeCopy:
         self._stamps.pop(old.st_ino, None)
         is_quiet = self._trusts_stamps and time.time() - status.st_ctime >= (self._quiet_s or 0.0)
         with (
-            _closing(os.open(_locate(handle), os.O_RDONLY)) as source,
+            _closing(os.open(_descriptor_path(handle), os.O_RDONLY)) as source,
             _closing(os.open(place, os.O_RDWR | os.O_NOFOLLOW)) as target,
         ):
             if is_quiet:
@@ -177,15 +177,15 @@ class TreeCopy:
             if old.st_size != status.st_size:
                 os.ftruncate(target, status.st_size)
             kept = min(old.st_size, status.st_size)
-            self._mend(source, target, kept)
+            self._rewrite_differences(source, target, kept)
             self._append(source, target, kept, status.st_size)
-        describe(place, status, file.attributes)
-        if _stamp(status) != _stamp(os.fstat(handle)):
+        apply_metadata(place, status, file.attributes)
+        if _pack_change_stamp(status) != _pack_change_stamp(os.fstat(handle)):
             self._is_exact = False
         elif is_quiet:
-            self._stamps[old.st_ino] = _stamp(status)
+            self._stamps[old.st_ino] = _pack_change_stamp(status)
 
-    def _mend(self, source: int, target: int, end: int) -> None:
+    def _rewrite_differences(self, source: int, target: int, end: int) -> None:
         """Rewrite the differing blocks before `end`. Holes that both files have are not read."""
         at = 0
         while at < end and (at := min(_find_data(source, at, end), _find_data(target, at, end))) < end:
@@ -212,7 +212,7 @@ class TreeCopy:
             self.copied_bytes += copied
 
 
-def describe(place: str, status: os.stat_result, given: dict[str, bytes]) -> None:
+def apply_metadata(place: str, status: os.stat_result, given: dict[str, bytes]) -> None:
     """Apply the owner, mode and times of `status` to a file, and set its extended attributes to `given`.
 
     Raises OSError.
@@ -234,12 +234,12 @@ def _list_properties(status: os.stat_result) -> tuple[int, ...]:
     return status.st_mode, status.st_uid, status.st_gid, status.st_mtime_ns
 
 
-def _stamp(status: os.stat_result) -> bytes:
+def _pack_change_stamp(status: os.stat_result) -> bytes:
     """Return a fingerprint that changes whenever the file does. It is packed, since there may be millions."""
     return _STAMP.pack(status.st_dev, status.st_ino, status.st_ctime_ns, int(status.st_mtime), status.st_size)
 
 
-def _can_become(place: str, old: os.stat_result, handle: int, status: os.stat_result) -> bool:
+def _can_update_in_place(place: str, old: os.stat_result, handle: int, status: os.stat_result) -> bool:
     """Return whether the file at `place` can be updated in place to match the source file."""
     if (stat.S_IFMT(old.st_mode), old.st_rdev) != (stat.S_IFMT(status.st_mode), status.st_rdev):
         return False
@@ -254,7 +254,7 @@ def _create(place: str, handle: int, status: os.stat_result) -> os.stat_result:
     return os.lstat(place)
 
 
-def _look(place: str) -> os.stat_result | None:
+def _lstat_or_none(place: str) -> os.stat_result | None:
     try:
         return os.lstat(place)
     except FileNotFoundError:
@@ -262,7 +262,7 @@ def _look(place: str) -> os.stat_result | None:
 
 
 def _remove(place: str) -> None:
-    old = _look(place)
+    old = _lstat_or_none(place)
     if old is not None and stat.S_ISDIR(old.st_mode):
         remove_tree(Path(place))
     elif old is not None:
@@ -278,7 +278,7 @@ def _open_beneath(root: int, path: str) -> int:
     return folder
 
 
-def _locate(descriptor: int) -> str:
+def _descriptor_path(descriptor: int) -> str:
     """Return a path that refers to an open file, even if the file has been moved."""
     return f"/proc/self/fd/{descriptor}"
 

@@ -31,7 +31,7 @@ class Writer(Protocol):
     def container(self) -> ContainerState | None: ...
 
 
-class VolumeTurns:
+class VolumeWriterLock:
     """Decides which volume writer must end before another may start.
 
     `is_contested(task_id, other_id)` returns whether the task must not start writing while the other may still write,

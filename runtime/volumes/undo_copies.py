@@ -20,7 +20,7 @@ from consensus.queries.undo import can_undo, get_undo_s
 from runtime.engine.base import Engine, VolumeState
 from runtime.node import disks
 from runtime.volumes.archive import contents
-from runtime.volumes.mirrors.freezer import find_switches, freeze
+from runtime.volumes.mirrors.freezer import find_freezer_files, freeze
 from runtime.volumes.pool import btrfs
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.sync_base import copy_base
@@ -28,8 +28,8 @@ from runtime.volumes.tree_copy import TreeCopy
 
 log = structlog.get_logger()
 
-LONGEST_FREEZE_S = 10.0
-MOST_SYNCED_BYTES = 256 << 20
+MAX_FREEZE_S = 10.0
+MAX_ROUTINE_COPY_BYTES = 256 << 20
 """A larger volume outside the pool is not copied for a single file upload or, below feature level 7, for a routine
 sync.
 """
@@ -42,7 +42,7 @@ class UndoCopies:
         self._engine = engine
         self._provider = provider
 
-    async def explain_lack(self, found: VolumeState, *, is_load: bool, is_routine: bool = False) -> str:
+    async def explain_no_undo_copy(self, found: VolumeState, *, is_load: bool, is_routine: bool = False) -> str:
         """Return why no undo copy of the live copy `found` can be made, or "" if one can.
 
         Args:
@@ -54,11 +54,11 @@ class UndoCopies:
             return "not all nodes are upgraded yet"
         if not get_undo_s(state):
             return "the setting volumes.undo_s is 0"
-        is_snapshot = await is_instant(found)
+        is_snapshot = await can_snapshot(found)
         if is_snapshot and not is_load:
             return ""
         size_bytes = (await trio.to_thread.run_sync(contents, Path(found.path))).size_bytes
-        if is_routine and size_bytes > MOST_SYNCED_BYTES:
+        if is_routine and size_bytes > MAX_ROUTINE_COPY_BYTES:
             return f"it has {size_text(size_bytes)} and is not in the storage pool, and only single files are replaced"
         disk = pool.measure() if pool is not None and is_pooled(found.name) else disks.measure(Path(found.path))
         needed_bytes = size_bytes * (is_load + (not is_snapshot))
@@ -71,7 +71,7 @@ class UndoCopies:
         consistent.
         """
         source = Path(found.path)
-        if await is_instant(found):
+        if await can_snapshot(found):
             # Without a sync, the snapshot would miss changes to memory-mapped pages.
             await trio.to_thread.run_sync(btrfs.sync, source)
             target = Path((await self._provider.create_from(name, engine_name, source, like=name)).path)
@@ -85,11 +85,11 @@ class UndoCopies:
     async def _copy_files(self, found: VolumeState, target: Path) -> bool:
         copy = TreeCopy(Path(found.path), target, checkpoint=trio.from_thread.check_cancelled)
         await trio.to_thread.run_sync(copy.update)
-        switches = await trio.to_thread.run_sync(find_switches, await self._engine.list({}), [found.name])
+        switches = await trio.to_thread.run_sync(find_freezer_files, await self._engine.list({}), [found.name])
         began_s = trio.current_time()
-        async with freeze(switches, LONGEST_FREEZE_S):
+        async with freeze(switches, MAX_FREEZE_S):
             is_exact = await trio.to_thread.run_sync(copy.update)
-            is_exact &= not switches or trio.current_time() - began_s < LONGEST_FREEZE_S
+            is_exact &= not switches or trio.current_time() - began_s < MAX_FREEZE_S
         await trio.to_thread.run_sync(os.sync)
         return is_exact
 
@@ -113,6 +113,6 @@ class UndoCopies:
         log.info("volume_kept_for_undo", volume=name, cause=cause, engine_name=engine_name)
 
 
-async def is_instant(found: VolumeState) -> bool:
+async def can_snapshot(found: VolumeState) -> bool:
     """Return whether a snapshot of the copy can be taken and would include all of its files."""
     return is_pooled(found.name) and not await trio.to_thread.run_sync(btrfs.has_nested, Path(found.path))

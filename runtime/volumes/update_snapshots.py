@@ -29,7 +29,7 @@ from runtime.engine.base import ContainerState, VolumeState
 from runtime.engine.errors import EngineError
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.directories import copy_contents, replace_contents
-from runtime.volumes.mirrors.freezer import find_switches, freeze
+from runtime.volumes.mirrors.freezer import find_freezer_files, freeze
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.volumes import PoolFailed
 from runtime.volumes.provider import VolumeProvider
@@ -40,7 +40,7 @@ log = structlog.get_logger()
 _HOOK_WAIT_S = 5.0
 """How long a hook waits for its snapshots before its status reports the wait."""
 _RETRY_S = 2.0
-POINT_WAIT_S = 15.0
+RECOVERY_POINT_WAIT_S = 15.0
 """How long a deploy waits for snapshots from a node that hangs or is not yet known to be down."""
 
 
@@ -61,7 +61,7 @@ class SnapshotTaker:
         self._changed = trio.Event()
         self._seen: tuple[object, ...] = ()
 
-    def note_state(self) -> None:
+    def on_state_change(self) -> None:
         """Wake the tasks that are waiting for snapshots. Call this after each change to the cluster state."""
         state = self._provider.state()
         tables = state.update_snapshots, state.volumes
@@ -95,7 +95,7 @@ class SnapshotTaker:
 
     async def _take_or_report(self, name: str, due: UpdateSnapshot) -> None:
         try:
-            await self._take(name, due)
+            await self._take_snapshot(name, due)
         except EngineError as error:
             if error.temporary:
                 raise
@@ -128,7 +128,7 @@ class SnapshotTaker:
             return
         found = {name: await provider.engine_volume(name) for name in own}
         writers = list(self._list_containers()) if len(row.point.snapshots) > 1 else []
-        switches = await trio.to_thread.run_sync(find_switches, writers, {each.name for each in found.values()})
+        switches = await trio.to_thread.run_sync(find_freezer_files, writers, {each.name for each in found.values()})
         async with freeze(switches, POINT_FREEZE_S):
             thaw_at_s = trio.current_time() + POINT_FREEZE_S
             records = [await self._create_for_point(name, due, found[name]) for name, due in own.items()]
@@ -169,13 +169,13 @@ class SnapshotTaker:
             if not mount.read_only and self._find_due(task_id, mount.name) is not None:
                 async with self._lock:
                     if (due := self._find_due(task_id, mount.name)) is not None:
-                        await self._take(mount.name, due)
+                        await self._take_snapshot(mount.name, due)
 
     async def _wait_for_point(self, task_id: str) -> None:
         if (row := self._find_awaited(task_id)) is None:
             return
         await self._propose(row, RequestDeployPoint(task_id))
-        with trio.move_on_after(POINT_WAIT_S):
+        with trio.move_on_after(RECOVERY_POINT_WAIT_S):
             while list_due(self._provider.state(), self._find_awaited(task_id) or row):
                 await self._changed.wait()
         if (late := self._find_awaited(task_id)) is not None and late.id == row.id:
@@ -217,7 +217,7 @@ class SnapshotTaker:
         # Each replica of a global app has its own data under this name on its node.
         return due if due is not None and state.volumes[name].node_id == self._provider.node_id else None
 
-    async def _take(self, name: str, due: UpdateSnapshot) -> None:
+    async def _take_snapshot(self, name: str, due: UpdateSnapshot) -> None:
         provider = self._provider
         found = await provider.engine_volume(name)
         if not is_pooled(found.name) or not get_snapshot_limit(provider.state()):

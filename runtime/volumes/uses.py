@@ -53,7 +53,7 @@ class VolumeUses:
             if name in self._replaced:
                 raise VolumeBusy(f"waits for volume {name!r}, which is being restored")
         for name in names:
-            self.note_write(name)
+            self.record_write(name)
         self._starting.update(names)
         try:
             yield
@@ -64,7 +64,7 @@ class VolumeUses:
     def replacing(self, name: str) -> Iterator[None]:
         """Guard the replacement of a volume's data. No container that mounts the volume can start in the block.
 
-        Inside the block, call `refuse_users` before replacing the data.
+        Inside the block, call `require_unused` before replacing the data.
         """
         self._replaced.add(name)
         try:
@@ -101,16 +101,16 @@ class VolumeUses:
         """Return whether the volume's data is being replaced or synced, in which case a move must wait."""
         return name in self._replaced or name in self._syncing
 
-    def note_sent(self, name: str, engine_name: str) -> None:
+    def record_sent(self, name: str, engine_name: str) -> None:
         """Record that a move has read the whole copy `engine_name` of a volume. Call this within `replacing`."""
         self._sent[name] = engine_name
 
-    def note_superseded(self, name: str) -> None:
+    def record_superseded(self, name: str) -> None:
         """Record that containers now mount a different copy from the one that was sent. Call within `replacing`."""
         if name in self._sent:
             self._superseded[name] = self._sent.pop(name)
 
-    def note_write(self, name: str) -> None:
+    def record_write(self, name: str) -> None:
         """Record that the volume's data on this node may change from now on."""
         self._sent.pop(name, None)
 
@@ -118,7 +118,7 @@ class VolumeUses:
         """Return whether the copy is known to be unchanged since a move read it. False after a daemon restart."""
         return engine_name in (self._sent.get(name), self._superseded.get(name))
 
-    async def refuse_users(self, name: str) -> None:
+    async def require_unused(self, name: str) -> None:
         """Check that no container uses the volume. Must be called within `replacing`.
 
         Raises:

@@ -22,7 +22,7 @@ from pathlib import Path
 
 from consensus.model.http_route import OFF, HttpRoute
 from runtime.network.routes import Backend
-from runtime.proxy.config import Listening, Surroundings, compile_config
+from runtime.proxy.config import ListenSettings, NodeEnvironment, compile_config
 from runtime.proxy.haproxy import SHARED_POOLS, find_program
 from runtime.proxy.plan import Replica, RouteTarget
 from scripts.bench.domains import REPLICA, answers, measure
@@ -54,8 +54,8 @@ def make_files(folder: Path, port: int, replica_port: int, hold_timeout: str) ->
     target = RouteTarget(app="shop", namespace="default", route=route, strategy="", replicas=(replica,))
     config = compile_config(
         [target],
-        listening=Listening(addresses=(ADDRESS,), http_port=port, https_port=None),
-        surroundings=Surroundings(folder=folder, api=f"http://{ADDRESS}:{replica_port}", max_connections=400),
+        listening=ListenSettings(addresses=(ADDRESS,), http_port=port, https_port=None),
+        surroundings=NodeEnvironment(folder=folder, api=f"http://{ADDRESS}:{replica_port}", max_connections=400),
         served={},
         access={},
         addresses={target.name: {"shop.1": f"{ADDRESS}:{replica_port}"}},

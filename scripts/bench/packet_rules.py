@@ -29,7 +29,7 @@ from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.store.indexes import rebuild_indexes
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.nft import Nft
 from runtime.network.nft.ruleset import Command, Ruleset, changes, replace_table
 from scripts.bench.requirements import require_programs, require_root
@@ -72,7 +72,7 @@ def to_kernel(commands: list[Command]) -> None:
     trio.run(Nft().apply, commands)
 
 
-def change_times_s(compiler: Compiler, state: State, ruleset: Ruleset) -> list[float]:
+def change_times_s(compiler: RulesetCompiler, state: State, ruleset: Ruleset) -> list[float]:
     """How long the changes of the kernel's rules take when a backend is alternately removed and added."""
     times_s = []
     for number in range(CHANGES):
@@ -134,7 +134,7 @@ def main() -> None:
     print(f"load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
     print(" services endpoints   load_s  change_ms  (CPU)  worst_ms  direct_us   vip_us  ratio")
     for services in options.services:
-        state, compiler = state_of(services), Compiler("n1")
+        state, compiler = state_of(services), RulesetCompiler("n1")
         began_s = time.perf_counter()
         ruleset = compiler.update(state, set(state.apps), {})
         assert ruleset is not None

@@ -20,7 +20,7 @@ from consensus import commands as c
 from consensus.model.network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Quotas, Tenant
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from tests.consensus.making import ADMIN, Feed, facts, spec
 
 _AT_ONCE = 200
@@ -34,7 +34,7 @@ class Deploys:
         self._feed = Feed()
         self._tenants = tenants
         self._made = 0
-        self._compiler = Compiler("n1")
+        self._compiler = RulesetCompiler("n1")
         about = replace(facts(1), overlay=OverlayMode.VXLAN)
         self._feed.accepted(c.AddNode("n1", about), c.StartNode("n1", "b1", about))
         times = {"created_at_s": 1.0, "updated_at_s": 1.0}

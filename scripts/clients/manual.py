@@ -32,7 +32,7 @@ from consensus.rights.access import NAMESPACED, RESOURCES, VERBS
 from hivemind.cli.main import cli
 from hivemind.config import DaemonConfig
 from hivemind.manual.markdown import anchor
-from hivemind.settings import FIRST_START, SETTINGS, RateLimits
+from hivemind.settings import FIRST_START_SETTINGS, SETTINGS, RateLimits
 from scripts.clients.docs import doc_of
 from scripts.clients.structs import alternatives, info, is_nullable, structs_in
 
@@ -224,7 +224,7 @@ def setting_lines() -> Iterator[str]:
         default = _value(defaults.get(setting.field) or "")
         yield f"| `{setting.name}` | {_cell(setting.expected)} | {default} | {_cell(setting.help.removesuffix('.'))} |"
     yield ""
-    yield f"Only for the first start: {', '.join(f'`{name}`' for name in FIRST_START)}."
+    yield f"Only for the first start: {', '.join(f'`{name}`' for name in FIRST_START_SETTINGS)}."
     yield ""
 
 

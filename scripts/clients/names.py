@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from api.dispatch.batch import Result
-from api.dispatch.plain_noun import PlainNoun
+from api.dispatch.plain_noun import CrudResource
 from api.events.feed import EventItem
 from api.graphql.routes import GraphQLAnswer, GraphQLBody, GraphQLProblem, GraphQLRefusal
 from api.http.errors import ErrorBody
@@ -39,7 +39,7 @@ from api.routes.containers import LogsAnswer, StatsAnswer
 from api.routes.deployments import DeploymentAnswer, DeploymentBody, UpdateAnswer
 from api.routes.jobs import JobAnswer
 from api.routes.join_tokens import TokenAnswer
-from api.routes.nouns import NOUNS
+from api.routes.nouns import RESOURCE_TYPES
 from api.routes.pipelines import PushAnswer
 from api.routes.stream import EventsAnswer
 from api.routes.upkeep import LeaderAnswer
@@ -84,7 +84,7 @@ LEFT_OUT: Names = {
 ANSWERED_AS_JSON = frozenset({AppSpec})
 """Bodies that are also answered, but in a field whose type is any mapping: an app's history has its specs."""
 
-_PLAIN = [noun for noun in NOUNS if isinstance(noun, PlainNoun)]
+_PLAIN = [noun for noun in RESOURCE_TYPES if isinstance(noun, CrudResource)]
 SPECS = frozenset(
     {AppSpec, JobSpec, ScheduleBody, *(noun.row for noun in _PLAIN), *(noun.replacement for noun in _PLAIN)}
 )

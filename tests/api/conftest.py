@@ -22,11 +22,11 @@ from api.interfaces.cloud_instance import (
     Instance,
     InstanceType,
     OfferedTypes,
-    ProviderTrouble,
+    ProviderProblem,
     SshKey,
 )
 from api.interfaces.exports import ExportName, ExportStatus
-from api.interfaces.reboots import CHECK_REBOOT, RebootObstacles
+from api.interfaces.reboots import CHECK_REBOOT, RebootBlockers
 from api.interfaces.upgrade import READ_UPGRADE, START_UPGRADE, LastUpgrade
 from api.interfaces.upkeep import LeadershipKept
 from consensus import commands
@@ -49,7 +49,7 @@ from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
 from hivemind.node.repository_inspection import inspect_checkout, list_branches
-from hivemind.orchestrator.dry_run import explain_homeless
+from hivemind.orchestrator.dry_run import explain_unreschedulable
 from hivemind.orchestrator.restore_forecast import foresee_restore
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS
 from runtime.adoption.survey import FIND_PROJECT, FIND_VOLUMES
@@ -77,7 +77,7 @@ from runtime.pipelines.logs import READ_LOG
 from runtime.pipelines.poller import POLL_ONCE
 from runtime.proxy.access_log import READ_REQUESTS
 from runtime.proxy.handled_request import HandledRequest, RequestQuery
-from runtime.registry.messages import refusal
+from runtime.registry.messages import error_response
 from runtime.user_urls import UserUrls
 from runtime.volumes import gateway as volumes
 from runtime.volumes.host_paths import FIND_PATHS
@@ -352,9 +352,9 @@ class FakeNodes:
             volumes.COPY: lambda node, request: world.volumes.copy(node, *astuple(request)),
             volumes.FETCH: lambda node, request: world.volumes.fetch(node, *astuple(request)),
             volumes.ARRIVED: lambda node, name: world.volumes.arrived(node, name),
-            volumes.KEEP_LACK: lambda node, name: world.volumes.explain_lack(node, name),
+            volumes.EXPLAIN_NO_UNDO_COPY: lambda node, name: world.volumes.explain_no_undo_copy(node, name),
             volumes.UNDO_SYNC: lambda node, request: world.volumes.undo_sync(node, request.engine_name),
-            volumes.STORED: lambda node, name: world.volumes.stored(node, name),
+            volumes.LIST_STORED_BACKUPS: lambda node, name: world.volumes.stored(node, name),
             volumes.RESTORE_DUMP: lambda node, request: world.volumes.restore_dump(node, request),
             volumes.RESTORE_STORED: lambda node, request: world.volumes.restore_stored(node, *astuple(request)),
         }
@@ -363,8 +363,8 @@ class FakeNodes:
         assert msgspec.convert(msgspec.to_builtins(request), service.request) == request
         return await self.handlers[service](node_id, request)
 
-    async def _check_reboot(self, node_id: str, request: list[str]) -> RebootObstacles:
-        return RebootObstacles([], [])
+    async def _check_reboot(self, node_id: str, request: list[str]) -> RebootBlockers:
+        return RebootBlockers([], [])
 
     async def _fail(self, node_id: str, request: Any) -> Any:
         raise NodeUnreachable(f"node {node_id} does not respond: timeout")
@@ -592,11 +592,11 @@ class FakeCloud:
 
     async def instances(self, provider: str = "") -> FoundInstances:
         if self.refuses is not None and not provider:
-            return FoundInstances({}, [ProviderTrouble("aws", str(self.refuses))])
+            return FoundInstances({}, [ProviderProblem("aws", str(self.refuses))])
         self._ask("instances", provider)
         return FoundInstances({"aws": self.found}, [])
 
-    async def rehearse(self, name: str, spec: MachineSpec) -> None:
+    async def perform_dry_run(self, name: str, spec: MachineSpec) -> None:
         self._ask("rehearse", name)
 
     async def change_power(self, provider: str, instance_id: str, change: str) -> None:
@@ -696,7 +696,7 @@ class World:
             certificates=Uploads(self.data_keys, self.clock),
             resolve_image=self.registry,
             plan_deploy=self._plan,
-            explain_homeless=explain_homeless,
+            explain_homeless=explain_unreschedulable,
             foresee_restore=foresee_restore,
             token_key=lambda: self.token_key,
             previous_token_key=lambda: self.previous_token_key,
@@ -724,7 +724,7 @@ class World:
         return DeployPlan([], [])
 
     async def _serve_registry(self, request: Any, caller: Any) -> Any:
-        return refusal(404, "NAME_UNKNOWN", "there is no repository")
+        return error_response(404, "NAME_UNKNOWN", "there is no repository")
 
     async def _find_image_volumes(self, image: str, namespace: str) -> None:
         return None
@@ -839,7 +839,7 @@ class Client:
 @pytest.fixture(autouse=True)
 def _no_pause_between_questions(monkeypatch: pytest.MonkeyPatch) -> None:
     """The leader is a task of the same process, and thousands of requests here are for what does not exist."""
-    monkeypatch.setattr(catch_up, "PAUSE_S", 0.0)
+    monkeypatch.setattr(catch_up, "CHECK_INTERVAL_S", 0.0)
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from api.formats.helm.charts.model import (
     ChartSearch,
     ChartVersion,
     RenderedChart,
-    RepositoryAt,
+    RepositoryResolver,
 )
 
 
@@ -28,7 +28,7 @@ class FakeCharts:
             raise ChartError("repository bitnami has no chart 'none'")
         return version.encode() or b"9.5.0"
 
-    async def complete(self, archive: bytes, repository_at: RepositoryAt) -> bytes:
+    async def complete(self, archive: bytes, repository_at: RepositoryResolver) -> bytes:
         return archive
 
     async def search(self, repository: ChartRepository, search: ChartSearch) -> list[ChartVersion]:

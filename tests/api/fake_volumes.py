@@ -135,7 +135,7 @@ class FakeVolumes:
         self.loaded.append((node_id, request.app, request.backup))
         return LoadedDump(len(self.backups[request.schedule][request.backup]), 0)
 
-    async def explain_lack(self, node_id: str, name: str) -> str:
+    async def explain_no_undo_copy(self, node_id: str, name: str) -> str:
         return self.lack
 
     async def arrived(self, node_id: str, name: str) -> None:

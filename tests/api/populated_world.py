@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from api.app import create_app
 from api.formats.helm.charts.service import HelmCharts
 from api.interfaces import upgrade
-from api.openapi.examples import example_of
+from api.openapi.examples import make_example
 from api.restores.contents import collect_contents
 from consensus import commands
 from consensus.model.alert import Alert, Severity
@@ -278,4 +278,4 @@ class PopulatedWorld(CopyWorld):
 
 
 def _make_example(kind: Any) -> Any:
-    return msgspec.convert(example_of(kind), kind)
+    return msgspec.convert(make_example(kind), kind)

@@ -152,7 +152,7 @@ async def test_api_keys(world: Any, make_client: Any) -> None:
 
 
 async def test_an_api_key_has_at_most_the_current_permissions_of_its_creator(world: Any, make_client: Any) -> None:
-    key_id, shown, secret_hash = api_keys.mint()
+    key_id, shown, secret_hash = api_keys.create_key()
     key = ApiKey(id=key_id, name="k", secret_hash=secret_hash, role=Role.OPERATOR, created_by="olga", created_at_s=0.0)
     await world.propose(commands.CreateApiKey(key=key))
     client = make_client(world, {"Authorization": f"Bearer {shown}"})

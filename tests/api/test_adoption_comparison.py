@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from api.formats.compose.adoption import note_layer_data, note_replicas
-from api.formats.compose.adoption_fields import FIELDS, Compared, Pair, list_differences, list_fields
-from api.formats.compose.adoption_images import keep_images
-from api.formats.compose.adoption_neighbours import list_disconnections, order_group
+from api.formats.compose.adoption import list_layer_data_notes, list_replica_notes
+from api.formats.compose.adoption_fields import FIELDS, Compared, ContainerPair, list_differences, list_fields
+from api.formats.compose.adoption_images import pin_running_images
+from api.formats.compose.adoption_neighbours import list_disconnections, order_connected_projects
 from api.formats.compose.adoption_plan import map_successors
-from api.formats.compose.adoption_search import drop_namesakes
+from api.formats.compose.adoption_search import exclude_same_name_projects
 from api.formats.compose.adoption_sharing import list_uses, map_shared_paths
 from api.formats.compose.translation import translate_stack
 from api.http.errors import Conflict
@@ -69,7 +69,7 @@ def translate(**services):
 def compare(document, **keys):
     successor = map_successors(translate(app=SERVICE | keys))["app"]
     image = {"Config": {"Env": ["PATH=/bin"], "Cmd": ["/bin/sh"]}}
-    return list_differences(Pair(Inspection(document, image), successor, frozenset({"app", "wiki"})))
+    return list_differences(ContainerPair(Inspection(document, image), successor, frozenset({"app", "wiki"})))
 
 
 def make_container(name, *mounts, networks=(), **fields):
@@ -137,7 +137,7 @@ def test_the_advice_for_data_in_a_layer_copies_into_a_new_folder():
         each.engine_id: [LayerData(path="/data/db.sqlite3", kind="database", folder="/data")] for each in containers
     }
     survey = replace(make_survey(containers), layer_data=found)
-    notes = note_layer_data(translate(a={"image": "app"}, b={"image": "app"}), survey)
+    notes = list_layer_data_notes(translate(a={"image": "app"}, b={"image": "app"}), survey)
     for name, note in zip("ab", notes, strict=True):
         command = f"`mkdir {name}-data && docker cp -a {name}:/data {name}-data`, mount ./{name}-data/data at /data"
         assert (note.refused, command in str(note)) == (True, True), note
@@ -146,7 +146,7 @@ def test_the_advice_for_data_in_a_layer_copies_into_a_new_folder():
 def test_stopped_new_and_scaled_services_are_listed():
     containers = [make_container("idle", is_running=False), make_container("web"), make_container("same")]
     wanted = translate(**{name: {"image": "app"} for name in ("idle", "new", "same")}, web={"image": "app", "scale": 2})
-    notes = note_replicas(wanted, make_survey(containers))
+    notes = list_replica_notes(wanted, make_survey(containers))
     assert sorted(note.place for note in notes) == ["services.idle", "services.new", "services.web"]
 
 
@@ -164,13 +164,13 @@ def test_stopped_new_and_scaled_services_are_listed():
 )
 def test_the_running_image_stays_unless_the_file_asks_for_another(keys, image, taken, expected, is_noted):
     survey = make_survey([make_container("web")], image={"Id": "sha256:id", "Architecture": "amd64", **image})
-    wanted = keep_images(translate(web={"image": "app", **keys}), survey, taken)
+    wanted = pin_running_images(translate(web={"image": "app", **keys}), survey, taken)
     assert (wanted.apps["web"].pinned_image, bool(wanted.notes)) == (expected, is_noted)
 
 
 def test_a_built_image_replaces_the_running_one():
     survey = make_survey([make_container("web")], image={"Id": "sha256:id"})
-    wanted = keep_images(translate(web={"image": "app"}), survey, ["app"], built=["app"])
+    wanted = pin_running_images(translate(web={"image": "app"}), survey, ["app"], built=["app"])
     assert (wanted.apps["web"].image, "is built" in wanted.notes[0].message) == ("app", True)
 
 
@@ -206,7 +206,7 @@ def test_every_member_of_a_group_gets_the_same_order():
     ]
     for each in group:
         others = [*(other for other in group if other != each), make_container("alone", networks=["own"])]
-        assert order_group([each], others) == ["cache", "sso", "api", "edge"]
+        assert order_connected_projects([each], others) == ["cache", "sso", "api", "edge"]
 
 
 @pytest.mark.parametrize(
@@ -235,6 +235,9 @@ def test_lost_connections_are_refused(neighbour, keys, stacks, message):
 
 def test_a_moved_folder_is_the_same_project_and_a_namesake_is_not():
     survey = make_survey([make_container(name, project="docker") for name in ("web", "db", "other")])
-    assert [each.name for each in drop_namesakes(survey, "/srv/web", ["renamed", "db"]).containers] == ["web", "db"]
+    assert [each.name for each in exclude_same_name_projects(survey, "/srv/web", ["renamed", "db"]).containers] == [
+        "web",
+        "db",
+    ]
     with pytest.raises(Conflict, match="has none of the file's services"):
-        drop_namesakes(survey, "/home/docker", ["wiki"])
+        exclude_same_name_projects(survey, "/home/docker", ["wiki"])

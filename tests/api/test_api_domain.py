@@ -8,9 +8,9 @@ import pytest
 
 from consensus import commands as c
 from consensus.model.setting import kinds
-from consensus.queries.certificates import CertificateChoice, list_used_keys, map_wanted_domains
+from consensus.queries.certificates import CertificateIndex, list_used_keys, map_desired_domains
 from consensus.queries.domains import get_api_domain
-from hivemind.certificates.agenda import agenda
+from hivemind.certificates.agenda import plan_certificates
 from tests.api.conftest import NOW_S, World
 from tests.api.test_routes_certificates import body, own
 from tests.api.test_scopes import scoped
@@ -69,11 +69,11 @@ async def test_the_domain_is_listed_and_gets_a_certificate(world: World, admin: 
     assert (await admin.get(f"/domains/{DOMAIN}"))["routes"] == []
     assert (await (await scoped(world, ("*", "*", "namespace/ours"))).get("/domains"))["domains"] == []
 
-    (request,) = agenda(world.fsm.state, NOW_S).commands
+    (request,) = plan_certificates(world.fsm.state, NOW_S).commands
     assert request == c.RequestCertificate(DOMAIN, "default", "acme")
     await world.propose(request)
     state = world.fsm.state
-    assert list_used_keys(state, CertificateChoice(state.certificates)) == {DOMAIN}
+    assert list_used_keys(state, CertificateIndex(state.certificates)) == {DOMAIN}
     status, error = await admin.send("DELETE", f"/certificates/{DOMAIN}")
     assert (status, "used by the dashboard and the API" in error["message"]) == (409, True)
 
@@ -81,7 +81,7 @@ async def test_the_domain_is_listed_and_gets_a_certificate(world: World, admin: 
 async def test_only_admins_choose_the_certificate(world: World, admin: Any) -> None:
     def is_obtained() -> bool:
         state = world.fsm.state
-        return DOMAIN in map_wanted_domains(state, CertificateChoice(state.certificates))
+        return DOMAIN in map_desired_domains(state, CertificateIndex(state.certificates))
 
     await admin.send("PUT", SETTING, {"value": DOMAIN})
     nora, contents = await scoped(world, ("*", "*", "namespace/default")), body(own("*.shop.dev"))

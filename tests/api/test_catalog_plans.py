@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from api.formats.catalog import adapting
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.commands import ReportPool, SetBackupPolicy, SetStackBackupSettings
 from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
@@ -260,7 +260,7 @@ async def test_durable_responses_are_offered_with_their_latency_and_remembered()
         assert "each write waits for replication" in text
         assert ("loses no acknowledged HTTP write" in text, "--durable-responses" in text) == (is_on, not is_on)
         state = shop.world.fsm.state
-        assert find_coming_spec(state, state.apps["book/db"]).has_durable_routes == is_on
+        assert find_target_spec(state, state.apps["book/db"]).has_durable_routes == is_on
 
 
 async def test_the_plan_says_whether_the_backup_policy_covers_the_application() -> None:

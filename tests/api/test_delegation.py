@@ -265,7 +265,7 @@ async def test_that_holds_for_tokens_and_users_of_released_versions(world: World
     await world.propose(commands.CreateUser(user=user("eve", Role.ADMIN)))
     for issued_s, expected in ((now_s - 60, 401), (now_s, 200)):
         claims = {"sub": "eve", "jti": "1", "iat": issued_s, "exp": now_s + 3600, "ver": 1}
-        token = jwt.encode(claims, tokens._pair(world.token_key).private, algorithm="EdDSA")
+        token = jwt.encode(claims, tokens._make_key_pair(world.token_key).private, algorithm="EdDSA")
         assert await status(Client(world, {"Authorization": f"Bearer {token}"})) == expected
 
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from api.resources import ordered_keys
 from api.resources.ordered_keys import OrderedKeys
-from api.views.container import out_of_sight
+from api.views.container import is_state_unknown
 from api.views.health_counts import HealthCounts, _is_unhealthy
 from api.views.volume import users_by_volume
 from consensus import commands as c
@@ -17,14 +17,14 @@ from consensus.apply.node import health_word
 from consensus.model.task import Health
 from consensus.queries.drain import omit_waiting_successors
 from consensus.replica.state_machine import StateMachine
-from consensus.rights.reach import EVERYWHERE, NOWHERE, Reach
+from consensus.rights.reach import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.store.tables import find_namespace
 from tests.consensus.making import running, spec
 from tests.consensus.random_commands import random_command
 from tests.consensus.test_lookups import deploy_something, found
 from tests.support.row_visits import grow
 
-REACHES = (EVERYWHERE, NOWHERE, Reach(frozenset({"shop"})), Reach(frozenset({"shop", "default"})))
+REACHES = (EVERYWHERE, NOWHERE, NamespaceScope(frozenset({"shop"})), NamespaceScope(frozenset({"shop", "default"})))
 
 
 def list_states(seed):
@@ -46,7 +46,7 @@ def list_states(seed):
 def count_all(state, reach):
     tasks = [task for task in state.tasks.values() if reach.holds(find_namespace(state, "tasks", task.id))]
     wanted = omit_waiting_successors(state, [task for task in tasks if task.wanted and not task.is_ended_attempt])
-    bad = [task for task in wanted if out_of_sight(state, task) or _is_unhealthy(task)]
+    bad = [task for task in wanted if is_state_unknown(state, task) or _is_unhealthy(task)]
     working = [task for task in wanted if task.serving and task not in bad]
     counts = Counter(containers=len(wanted), unhealthy=len(bad))
     counts.update("unchecked" if task.health is Health.NONE else "healthy" for task in working)
@@ -95,7 +95,7 @@ def test_a_successor_that_waits_for_a_drain_does_not_count():
 
 
 def test_many_changes_at_once_and_nothing_stays_of_deleted_rows(monkeypatch):
-    monkeypatch.setattr(ordered_keys, "_FEW_CHANGES", 5)
+    monkeypatch.setattr(ordered_keys, "_MAX_INCREMENTAL_CHANGES", 5)
     feed, health, order = found(), HealthCounts(), OrderedKeys("apps", lambda app: ())
     empty = feed.state
     for numbers in (range(4), range(4, 5), range(5, 12)):

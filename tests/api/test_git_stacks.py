@@ -200,7 +200,7 @@ def test_the_folder_is_the_default_filter_whatever_its_name(folder: str) -> None
     spec = PipelineSpec(repository_url=URL, stack_config=stack)
     assert not list(spec.problems())
     paths = [f"{folder}/x/y", "base.yaml", f"{folder}x/y", "a/y" if folder != "a" else "b/y", f"x/{folder}/y"]
-    assert [spec.triggers.concern([path]) for path in paths] == [True, True, False, False, False]
+    assert [spec.triggers.matches_changes([path]) for path in paths] == [True, True, False, False, False]
 
 
 def test_given_paths_win_and_the_root_filters_nothing() -> None:

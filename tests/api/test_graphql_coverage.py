@@ -9,10 +9,10 @@ from graphql import GraphQLNonNull, GraphQLObjectType, get_named_type
 from msgspec import inspect
 
 from api.catalog import all_routes
-from api.dispatch.plain_noun import PlainNoun
+from api.dispatch.plain_noun import CrudResource
 from api.graphql.schema import schema
 from api.resources.route import Route
-from api.routes.nouns import NOUNS
+from api.routes.nouns import RESOURCE_TYPES
 
 BYTES = "the response is raw bytes or text"
 ON_DEMAND = "each call needs a request to another node, but queries read only the local replica"
@@ -92,8 +92,8 @@ FIELDS = {
     "GET /roles/{role_name}": "role",
     "GET /audit": "audit",
     "GET /events": "events",
-    **{f"GET {noun.path}": noun.plural for noun in NOUNS if isinstance(noun, PlainNoun)},
-    **{f"GET {noun.path_of_one}": noun.single for noun in NOUNS if isinstance(noun, PlainNoun)},
+    **{f"GET {noun.path}": noun.plural for noun in RESOURCE_TYPES if isinstance(noun, CrudResource)},
+    **{f"GET {noun.path_of_one}": noun.single for noun in RESOURCE_TYPES if isinstance(noun, CrudResource)},
 }
 WITHOUT = {
     "GET /owners": "the objects have their owners as fields",
@@ -239,7 +239,7 @@ async def test_the_spec_of_a_job_equals_that_of_rest(world: Any, admin: Any) -> 
     assert rest.items() >= spec.items()
 
 
-@pytest.mark.parametrize("noun", NOUNS, ids=lambda noun: noun.name)
+@pytest.mark.parametrize("noun", RESOURCE_TYPES, ids=lambda noun: noun.name)
 def test_each_field_that_may_be_null_is_declared_so(noun: Any) -> None:
     declared = schema().type_map[noun.name].fields
     nullable = [

@@ -14,7 +14,7 @@ import pytest
 from api.catalog import all_routes
 from api.dispatch.batch import run_atomically
 from consensus import commands
-from consensus.apply import apply_function, copy_record
+from consensus.apply import copy_record, get_handler
 from consensus.model.copy_record import FoundCopy
 from consensus.model.node import NodeStatus
 from consensus.queries.copy_records import find_live_copy
@@ -113,7 +113,7 @@ def reaches(start: Any, packages: Any, targets: Any) -> bool:
 
 def test_every_operation_that_deletes_or_replaces_data_is_in_the_table() -> None:
     kinds = {kind.__name__: kind for kind in commands.AnyCommand.__args__ if kind is not commands.Batch}
-    destroying = [kind for kind in kinds.values() if reaches(apply_function(kind), "consensus.apply", _PRIMITIVES)]
+    destroying = [kind for kind in kinds.values() if reaches(get_handler(kind), "consensus.apply", _PRIMITIVES)]
     targets = (*destroying, run_atomically, RESTORE_DUMP)
     routes = {f"{route.method} {route.path}": route.handler for route in all_routes()}
     packages = ("api.routes", "api.restores", "api.formats", "api.specs")

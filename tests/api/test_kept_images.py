@@ -8,7 +8,7 @@ import pytest
 
 from api.deps import ImageUnresolved
 from api.formats.catalog.upgrading import CACHE_S
-from consensus.apply.rollout import HISTORY
+from consensus.apply.rollout import MAX_HISTORY_REVISIONS
 from consensus.commands import AdvanceDeployment, DeployNewImages, RecordImageCheck
 from consensus.model.deployment import Move
 from consensus.model.image import ImageFound
@@ -146,7 +146,7 @@ async def test_a_rolled_back_digest_is_not_retried_implicitly(policy: str, how: 
 async def test_a_rollback_outlasts_the_history_and_ends_with_a_retry_or_the_app() -> None:
     site = await Site().open(is_template=False)
     await site.try_and_roll_back("app")
-    for number in range(HISTORY + 2):
+    for number in range(MAX_HISTORY_REVISIONS + 2):
         await site.put(env={"B": str(number)})
     assert site.digests == {OLD}
     assert "web retries app" in str((await site.put(f"{WEB}&pull=true"))["warnings"])

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.kubernetes.manifests import translate_manifests
 from consensus.model.app_spec import AppSpec
 
@@ -15,7 +15,7 @@ DEPLOYMENT = "{kind: Deployment, metadata: {name: web}, spec: {template: {spec: 
 CONTAINER = "name: web, image: nginx"
 
 
-def wanted(text: str) -> Wanted:
+def wanted(text: str) -> DesiredObjects:
     return translate_manifests(yaml.safe_load_all(text), "shop")
 
 
@@ -204,7 +204,9 @@ def test_nfs_shares_in_pods() -> None:
     ],
 )
 def test_variables_with_resources_have_the_unit_of_their_divisor(reference: str, value: str) -> None:
-    """They are rounded up. https://kubernetes.io/docs/tasks/inject-data-application/environment-variable-expose-pod-information/"""
+    """They are rounded up.
+    https://kubernetes.io/docs/tasks/inject-data-application/environment-variable-expose-pod-information/
+    """
     env = f"[{{name: A, valueFrom: {{resourceFieldRef: {{{reference}}}}}}}]"
     resources = "{limits: {memory: 128Mi}, requests: {cpu: 250m}}"
     assert app(f"{{containers: [{{{CONTAINER}, resources: {resources}, env: {env}}}]}}").env == {"A": value}

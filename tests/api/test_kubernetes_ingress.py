@@ -9,7 +9,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.kubernetes.manifests import translate_manifests
 from consensus.model.http_route import HttpRoute, Redirect
 from tests.api.conftest import NOW_S, World
@@ -30,7 +30,7 @@ RULE = """{host: a.example, http: {paths: [
   {path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}"""
 
 
-def mapped(ingress: str, **annotations: str) -> Wanted:
+def mapped(ingress: str, **annotations: str) -> DesiredObjects:
     documents = list(yaml.safe_load_all(APPS + ingress))
     documents[-1] |= {"apiVersion": "networking.k8s.io/v1", "kind": "Ingress"}
     named = {f"{NGINX}{name.replace('_', '-')}": value for name, value in annotations.items()}

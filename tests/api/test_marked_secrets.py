@@ -17,7 +17,7 @@ from graphql import get_named_type, is_object_type, is_required_argument
 
 from api.catalog import all_routes
 from api.graphql.schema import schema
-from api.routes.nouns import NOUNS
+from api.routes.nouns import RESOURCE_TYPES
 from consensus.log.struct_fields import find_structs
 from consensus.model.mount_passwords import hide_passwords
 from consensus.queries import sealed
@@ -288,7 +288,7 @@ def list_selections(field: Any, depth: int) -> Iterator[str]:
     yield f"{limit} {{ __typename {' '.join(name for name in kind.fields if name not in objects)} }}"
     for name, inner in objects.items() if depth > 1 else ():
         # A noun has a query of its own, which goes deeper.
-        below = 1 if get_named_type(inner.type).name in {noun.name for noun in NOUNS} else depth - 1
+        below = 1 if get_named_type(inner.type).name in {noun.name for noun in RESOURCE_TYPES} else depth - 1
         yield from (f"{limit} {{ {name} {selection} }}" for selection in list_selections(inner, below))
 
 

@@ -10,8 +10,8 @@ import pytest
 
 import api.routes
 from api.catalog import all_routes
-from api.dispatch.plain_noun import PlainNoun
-from api.routes.nouns import NOUNS
+from api.dispatch.plain_noun import CrudResource
+from api.routes.nouns import RESOURCE_TYPES
 from api.views.app import AppDetail
 from consensus.commands import AnyCommand
 from consensus.commands.base import CreateRow
@@ -33,17 +33,19 @@ def test_the_routes_of_each_module_are_served(name: str) -> None:
 @pytest.mark.parametrize("command", CREATED, ids=lambda command: command.__name__)
 def test_every_row_that_can_be_created_can_be_read(command: type[CreateRow[typing.Any]]) -> None:
     table = find_command_table(command)
-    described = table.name in {noun.table for noun in NOUNS}
+    described = table.name in {noun.table for noun in RESOURCE_TYPES}
     assert described, (
-        f"api/routes/{table.name}.py: describe {table.row.__name__} with declare_plain_noun, and list it in NOUNS"
+        f"api/routes/{table.name}.py: describe {table.row.__name__} with declare_crud_resource, and list it in NOUNS"
     )
 
 
-@pytest.mark.parametrize("noun", [noun for noun in NOUNS if isinstance(noun, PlainNoun)], ids=lambda noun: noun.name)
-def test_a_plain_noun_has_all_five_routes(noun: PlainNoun) -> None:
+@pytest.mark.parametrize(
+    "noun", [noun for noun in RESOURCE_TYPES if isinstance(noun, CrudResource)], ids=lambda noun: noun.name
+)
+def test_a_plain_noun_has_all_five_routes(noun: CrudResource) -> None:
     methods = sorted(route.method for route in all_routes() if route.path in (noun.path, noun.path_of_one))
     complete = methods == ["DELETE", "GET", "GET", "POST", "PUT"]
-    assert complete, f"api/routes/{noun.table}.py: ROUTES lacks the routes of make_plain_routes; there are {methods}"
+    assert complete, f"api/routes/{noun.table}.py: ROUTES lacks the routes of make_crud_routes; there are {methods}"
 
 
 def test_the_detail_of_an_app_has_every_field_of_its_spec() -> None:

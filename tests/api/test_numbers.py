@@ -7,7 +7,7 @@ from typing import get_args
 import msgspec
 import pytest
 
-from api.admission.numbers import RULES, SETTINGS, _judge, judge_body
+from api.admission.numbers import RULES, SETTINGS, _check_range, list_body_warnings
 from api.catalog import all_routes
 from consensus.log.struct_fields import find_structs, walk_structs
 from consensus.model.setting import kinds
@@ -63,8 +63,8 @@ def test_every_number_has_a_rule_or_is_harmless():
 )
 def test_a_rule_warns_beyond_its_limits_only(rule):
     harmful = rule.most * 1.1 if not rule.least else rule.least / 2
-    assert [rule.effect in text for text in _judge("field", harmful, rule)] == [True]
-    assert not list(_judge("field", rule.least, rule))
+    assert [rule.effect in text for text in _check_range("field", harmful, rule)] == [True]
+    assert not list(_check_range("field", rule.least, rule))
 
 
 def test_no_default_gets_a_warning():
@@ -72,9 +72,9 @@ def test_no_default_gets_a_warning():
     for kind in walk_structs(bodies):
         for field in msgspec.structs.fields(kind):
             if rule := RULES.get((kind.__name__, field.name)):
-                assert not list(_judge(field.name, field.default, rule))
-    assert not [text for key, rule in SETTINGS.items() for text in _judge(key, kinds()[key].default, rule)]
-    assert judge_body(None) == []
+                assert not list(_check_range(field.name, field.default, rule))
+    assert not [text for key, rule in SETTINGS.items() for text in _check_range(key, kinds()[key].default, rule)]
+    assert list_body_warnings(None) == []
 
 
 def schedule(**more):

@@ -15,7 +15,7 @@ from jsonschema import Draft202012Validator
 from api.catalog import all_routes, all_sockets
 from api.http.responses import JSON
 from api.openapi.document import build
-from api.openapi.examples import example_of
+from api.openapi.examples import make_example
 from api.resources.route import Route
 from tests.api.valid_requests import prepare_request
 
@@ -47,7 +47,7 @@ def test_every_route_is_documented_and_every_reference_resolves() -> None:
 def test_examples_can_be_converted_to_their_types(route: Route) -> None:
     for kind in (route.body, route.answer, route.listing and route.listing.item):
         if kind is not None:
-            msgspec.convert(example_of(kind), kind)
+            msgspec.convert(make_example(kind), kind)
 
 
 @pytest.mark.parametrize("route", [r for r in ROUTES if r.access], ids=lambda route: route.name)
@@ -84,7 +84,7 @@ def test_every_body_has_an_example_that_its_schema_allows(route: Route) -> None:
 @pytest.mark.parametrize("route", [r for r in ROUTES if r.body is not None], ids=lambda route: route.name)
 def test_examples_of_request_bodies_pass_validation(route: Route) -> None:
     """`problems` checks rules that the field types cannot express."""
-    body = msgspec.convert(example_of(route.body), route.body)
+    body = msgspec.convert(make_example(route.body), route.body)
     if hasattr(body, "problems"):
         assert list(body.problems()) == []
 

@@ -33,7 +33,7 @@ from consensus.outcomes import Refusal
 from consensus.queries import owners
 from consensus.queries.delegates import list_delegates
 from consensus.store.tables import TABLES
-from hivemind.alerting.notice import notice_for
+from hivemind.alerting.notice import build_notice
 from hivemind.exports.following import follow_export
 from hivemind.orchestrator.backups import BackupWatch
 from hivemind.orchestrator.owner_alerts import OwnerWatcher
@@ -95,7 +95,7 @@ async def run_update(world: World) -> bool:
 async def run_receiver(world: World) -> bool:
     alert = Alert(id="news", severity=Severity.WARNING, resource="node/node-1", message="private", created_at_s=0)
     await world.propose(c.RaiseAlert(alert))
-    return alert in notice_for(world.fsm.state, world.fsm.state.alert_receivers["shop"], world.clock()).begun
+    return alert in build_notice(world.fsm.state, world.fsm.state.alert_receivers["shop"], world.clock()).begun
 
 
 async def run_export(world: World) -> bool:
@@ -372,7 +372,7 @@ async def test_a_stopped_receiver_is_told_only_that(world: World, admin: Client)
     await create(world, admin, NOUNS["receiver"])
     await must(admin, "DELETE", "/users/monika")
     (message,) = await list_alerts(world)
-    notice = notice_for(world.fsm.state, world.fsm.state.alert_receivers["shop"], world.clock())
+    notice = build_notice(world.fsm.state, world.fsm.state.alert_receivers["shop"], world.clock())
     assert [alert.message for alert in notice.begun] == [message]
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from quart.testing import WebsocketResponseError
 
 from api.app import create_app
-from api.http.proxies import travels_in_clear
+from api.http.proxies import is_sent_in_cleartext
 from consensus.replica.challenges import PREFIX
 
 OWN, FAR, PROXY = "10.0.0.1", "203.0.113.9", "10.0.0.5"
@@ -41,7 +41,7 @@ TRUSTED = (ip_network("127.0.0.1"), ip_network(PROXY))
 def test_which_requests_travel_in_clear(scheme: str, peer: str, headers: dict[str, str], in_clear: bool) -> None:
     listed = [(name.encode(), value.encode()) for name, value in headers.items()]
     scope = {"scheme": scheme, "client": (peer, 1), "server": (OWN, 4483), "headers": listed}
-    assert travels_in_clear(scope, TRUSTED) is in_clear
+    assert is_sent_in_cleartext(scope, TRUSTED) is in_clear
 
 
 @pytest.mark.slow

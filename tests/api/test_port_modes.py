@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consensus import commands
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import compute_level
 from consensus.model.app_spec import Port
 from tests.api.test_kubernetes_fields import notes
@@ -29,7 +29,7 @@ OWN = {"target": 80, "published": "8080", "mode": "host"}
 
 
 def list_modes(world, app):
-    return [port.mode for port in find_coming_spec(world.fsm.state, world.fsm.state.apps[app]).ports]
+    return [port.mode for port in find_target_spec(world.fsm.state, world.fsm.state.apps[app]).ports]
 
 
 async def test_a_stack_keeps_the_mode_and_is_told_where_it_has_no_effect(world, admin):

@@ -13,7 +13,7 @@ from api.formats.pull_request_hooks import parse_pull_request
 from consensus import commands
 from consensus.model.commit_status import CommitStatus
 from consensus.model.pipeline_run import PipelineRunStatus
-from consensus.model.preview import REMEMBERED_S, name_preview
+from consensus.model.preview import ENDED_PREVIEW_TTL_S, name_preview
 from consensus.outcomes import Refusal
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.store.tables import NAMESPACED_TABLES, find_namespace
@@ -262,7 +262,7 @@ async def test_after_its_lifetime_only_a_new_commit_starts_a_preview_again(shop)
 
     await shop.must("DELETE", "/stacks/shop/previews/7")
     await shop.settle()
-    await shop.wait(REMEMBERED_S + 3600)
+    await shop.wait(ENDED_PREVIEW_TTL_S + 3600)
     assert await shop.list() == {}
     assert (await shop.send(github(commit=B, after_s=3800)))["message"] == "Ignored: the event is too old"
 

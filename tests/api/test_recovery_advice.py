@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from api.views.survival import MachineLoss
+from api.views.survival import NodeFailureImpact
 from api.views.volume import volume_item
 from consensus import commands
 from consensus.encoding.timestamp import format_utc
@@ -62,8 +62,8 @@ def list_advice(state: Any) -> list[str]:
 
 
 def describe_fate(state: Any) -> str:
-    loss = MachineLoss(state, "node-1", voters=["node-1"], homeless={}, find_copies=lambda volume: None)
-    return next(each.message for each in loss.list_fates([], [state.volumes["data"]]) if each.kind == "volume")
+    loss = NodeFailureImpact(state, "node-1", voters=["node-1"], homeless={}, find_copies=lambda volume: None)
+    return next(each.message for each in loss.list_impacts([], [state.volumes["data"]]) if each.kind == "volume")
 
 
 @pytest.mark.parametrize(("files", "dumps"), [("a", "z"), ("z", "a")])

@@ -18,7 +18,7 @@ from api.http.request import Request
 from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.registry.blobs import Blobs
 from runtime.registry.content import Content
-from runtime.registry.digests import digest_of
+from runtime.registry.digests import compute_digest
 from runtime.registry.distribution import Distribution
 from runtime.registry.manifests import OCI_MANIFEST
 from tests.api.test_scopes import OURS, scoped
@@ -29,7 +29,7 @@ CONFIG, LAYER = json.dumps({"architecture": "amd64"}).encode(), b"layer"
 
 def _manifest(*layers: bytes) -> bytes:
     def part(data: bytes) -> dict[str, Any]:
-        return {"digest": digest_of(data), "size": len(data), "mediaType": "x"}
+        return {"digest": compute_digest(data), "size": len(data), "mediaType": "x"}
 
     return json.dumps({"schemaVersion": 2, "config": part(CONFIG), "layers": list(map(part, layers))}).encode()
 
@@ -83,7 +83,7 @@ async def _upload(client: Any, repository: str, data: bytes) -> int:
     for piece in (data[:half], data[half:]):
         status, headers, _ = await _send(client, "PATCH", headers["Location"], piece)
         assert status == 202
-    return (await _send(client, "PUT", f"{headers['Location']}?digest={digest_of(data)}"))[0]
+    return (await _send(client, "PUT", f"{headers['Location']}?digest={compute_digest(data)}"))[0]
 
 
 async def test_push_and_pull_with_the_rights_in_a_namespace(registry: Any) -> None:
@@ -92,10 +92,10 @@ async def test_push_and_pull_with_the_rights_in_a_namespace(registry: Any) -> No
     assert [await _upload(client, "ours/web", data) for data in (CONFIG, LAYER)] == [201, 201]
     manifest = _manifest(LAYER)
     status, headers, _ = await _send(client, "PUT", "/v2/ours/web/manifests/1", manifest)
-    assert (status, headers["Docker-Content-Digest"]) == (201, digest_of(manifest))
+    assert (status, headers["Docker-Content-Digest"]) == (201, compute_digest(manifest))
     status, headers, body = await _send(client, "GET", "/v2/ours/web/manifests/1")
     assert (status, headers["Content-Type"], body) == (200, OCI_MANIFEST, manifest)
-    blob = f"blobs/{digest_of(LAYER)}"
+    blob = f"blobs/{compute_digest(LAYER)}"
     assert (await _send(client, "GET", f"/v2/ours/web/{blob}"))[2] == LAYER
     assert (await _send(client, "GET", f"/v2/ours/web/{blob}", Range="bytes=2-"))[::2] == (206, LAYER[2:])
     assert json.loads((await _send(client, "GET", "/v2/ours/web/tags/list"))[2])["tags"] == ["1"]

@@ -15,7 +15,7 @@ from api.deploy_engine.render.variables import Readings
 from api.deploy_engine.route_guards import find_serving, list_missing_guards
 from api.deploy_engine.settings_patch import StackSettingsChange, patch_settings
 from api.deploy_engine.substitutions import name_references
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.compose.import_0_7 import _remove_false_references, _remove_settings
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.http_route import HttpRoute
@@ -59,7 +59,7 @@ def read(variables):
     env = {name: variables.get(name, "default") for name in ("MODE", "DB_USER")} | {"FIXED": "postgres"}
     route = HttpRoute(domain="own.example", allow_from=("10.0.0.0/8",))
     web = AppSpec(name="web", image="web", env=env, ports=[Port(80)], routes=[route])
-    return Wanted(apps={"web": web}, volumes={}, secrets={}, configs={}, unsized=frozenset({"web"}), notes=())
+    return DesiredObjects(apps={"web": web}, volumes={}, secrets={}, configs={}, unsized=frozenset({"web"}), notes=())
 
 
 def render_changes(order):

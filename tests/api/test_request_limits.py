@@ -86,7 +86,7 @@ async def test_aliases_of_a_long_graphql_field_are_counted(world: World, admin: 
 
 
 async def test_a_batch_stops_when_its_answer_is_full(world: World, admin: Client, monkeypatch) -> None:
-    monkeypatch.setattr(batch, "MAX_ANSWER_BYTES", 1 << 20)
+    monkeypatch.setattr(batch, "MAX_RESPONSE_BYTES", 1 << 20)
     await world.deploy("web", replicas=1, labels={"a": "x" * 600_000})
     operations = [{"method": "GET", "path": "/apps/web"}] * 2 + [{"method": "DELETE", "path": "/apps/web"}]
     _, answer = await admin.send("POST", "/batch", {"operations": operations})

@@ -7,7 +7,7 @@ import pytest
 from consensus.model.clone import Clone
 from consensus.model.stack_contents import StackContents
 from consensus.store.tables import TABLES
-from hivemind.backups.verify_run import VerifyRun
+from hivemind.backups.verify_run import RestoreTestRun
 from tests.api.conftest import Client
 from tests.api.populated_world import PopulatedWorld
 from tests.api.test_scopes import scoped
@@ -44,7 +44,7 @@ async def test_a_tenant_lists_tests_and_restores_only_its_own_points():
         assert len((await member.get("/backups/points"))["points"]) == 1
         for action in ("pin", "unpin"):
             assert (await local.send("POST", f"/backups/stacks/shop/points/{world.values['point']}/{action}"))[0] == 404
-        test = VerifyRun(
+        test = RestoreTestRun(
             world.app.dispatcher.services, None, None, None, Clone(namespace="test", source="shop", is_test=True)
         )
         result = await test.run(world.values["point"], None)

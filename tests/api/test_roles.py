@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consensus.model.audit import REMEMBERED
+from consensus.model.audit import MAX_AUDIT_RECORDS
 
 
 async def test_a_custom_role_allows_only_its_permissions(world: Any, admin: Any, make_client: Any) -> None:
@@ -101,7 +101,7 @@ async def test_the_audit_log_is_bounded_and_survives_a_snapshot(world: Any, admi
             world.app.journal.note(user_id="u", address="a", action="x", target="", outcome="done")
         await world.app.journal.flush()
     audit = world.fsm.state.audit
-    assert len(audit) == REMEMBERED
+    assert len(audit) == MAX_AUDIT_RECORDS
     number = world.fsm.state.next_audit_number
     world.fsm.restore(world.fsm.freeze()())
     assert world.fsm.state.audit == audit

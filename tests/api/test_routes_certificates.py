@@ -11,8 +11,8 @@ import trio
 from consensus import commands as c
 from consensus.encoding.timestamp import format_utc
 from consensus.model.certificate import CertificateOrder
-from consensus.queries.certificates import CertificateChoice
-from consensus.replica.challenges import Challenges
+from consensus.queries.certificates import CertificateIndex
+from consensus.replica.challenges import AcmeChallenges
 from hivemind.certificates.responder import ChallengeResponder
 from hivemind.certificates.store import ServedCertificates
 from tests.api.conftest import NOW_S, World
@@ -70,7 +70,7 @@ async def test_which_certificate_serves_a_domain(world: World, admin: Any) -> No
         ("other/wild", ("*.example.com", "*.example.org"), 90),
     ):
         assert (await admin.send("POST", PATH, body(own(*domains, days=days), name=name)))[0] == 201
-    choice = CertificateChoice(world.fsm.state.certificates)
+    choice = CertificateIndex(world.fsm.state.certificates)
     expected = {
         ("default", "shop.example.com", "auto"): "new",
         ("default", "a.example.com", "auto"): "exact",
@@ -87,7 +87,7 @@ async def test_which_certificate_serves_a_domain(world: World, admin: Any) -> No
 
 async def test_any_node_answers_acme_servers_also_for_orders_that_it_gets_late(world: World) -> None:
     client, path = world.app.test_client(), "/.well-known/acme-challenge/the-token"
-    responder = ChallengeResponder(Challenges(world.fsm), "127.0.0.1")
+    responder = ChallengeResponder(AcmeChallenges(world.fsm), "127.0.0.1")
 
     async def order() -> None:
         await trio.sleep(0.1)

@@ -9,8 +9,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from api.containers.log_stream import EVENTS, FRAMES, LogBody, LogForm
-from api.http.closing import Closing
+from api.containers.log_stream import EVENTS, FRAMES, LogBody, LogFormat
+from api.http.closing import ShutdownSignal
 from consensus.commands import AdvanceDeployment, CreateDeployment, RaiseFeatureLevel
 from consensus.log.features import LEVEL
 from consensus.model.deployment import Change, FailedReplica, Move
@@ -143,14 +143,14 @@ async def test_logs_in_the_multiplexed_format_separate_stdout_and_stderr(admin: 
 
 @pytest.mark.parametrize(("form", "heartbeat"), [(EVENTS, b": heartbeat\n\n"), (FRAMES, b"\1\0\0\0\0\0\0\0")])
 async def test_a_silent_log_sends_heartbeats(
-    world: Any, form: LogForm, heartbeat: bytes, autojump_clock: MockClock
+    world: Any, form: LogFormat, heartbeat: bytes, autojump_clock: MockClock
 ) -> None:
     """Proxies close connections that are idle for a minute."""
     world.containers.lines = []
     (task_id,) = await world.deploy(replicas=1)
     lines = world.containers.logs(world.fsm.state.tasks[task_id], follow=True)
     allowed = True
-    async with LogBody(lines, form, Closing(), world.cluster, check_s=15, still_allowed=lambda: allowed) as body:
+    async with LogBody(lines, form, ShutdownSignal(), world.cluster, check_s=15, still_allowed=lambda: allowed) as body:
         assert [await anext(body) for _ in range(2)] == [heartbeat] * 2
         assert trio.current_time() == 30
         await world.containers.live_send.send(LogLine("stdout", 0.0, b"news"))

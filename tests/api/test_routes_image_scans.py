@@ -134,7 +134,7 @@ async def test_unidentified_archives_are_never_passed_in_silence(
 
 
 async def test_a_long_scan_is_not_waited_for(vulnerable: World, admin: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(image_checks, "WAIT_S", 0.0)
+    monkeypatch.setattr(image_checks, "SCAN_WAIT_S", 0.0)
     await admin.send("POST", "/security/policies", POLICY)
     status, error = await admin.send("POST", "/deploy", {"name": "web", "image": "nginx:latest"})
     assert (status, error["message"].endswith("which is still running; try again")) == (503, True)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.namespace import name_from
 from tests.api.test_routes_stacks import put
 
@@ -425,7 +425,7 @@ async def test_services_are_deleted_without_their_apps(admin: Any, world: Any) -
         answer
     )
     state = world.fsm.state
-    assert [port.host_port for port in find_coming_spec(state, state.apps["web"]).ports] == [None]
+    assert [port.host_port for port in find_target_spec(state, state.apps["web"]).ports] == [None]
 
 
 @pytest.mark.parametrize("dry_run", [False, True])

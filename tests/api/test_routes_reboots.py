@@ -2,7 +2,7 @@
 
 import pytest
 
-from api.interfaces.reboots import CHECK_REBOOT, RebootObstacles
+from api.interfaces.reboots import CHECK_REBOOT, RebootBlockers
 from api.interfaces.upgrade import READ_UPGRADE, LastUpgrade, Upgrade, UpgradeStatus
 from consensus.commands import DelayReboot
 from consensus.commands.reboot import RebootPosition
@@ -39,7 +39,7 @@ async def test_only_who_may_read_all_containers_learns_the_names_of_apps(admin, 
     role = {"name": "janitor", "permissions": [{"verb": "*", "resource": "nodes"}]}
     assert (await admin.send("POST", "/roles", role))[0] == 201
     key, _ = await make_key(world, admin, "reboots", role="janitor")
-    answer(world, CHECK_REBOOT, RebootObstacles([], ["node-1: app hidden would stop"]))
+    answer(world, CHECK_REBOOT, RebootBlockers([], ["node-1: app hidden would stop"]))
     for client, sees in ((admin, True), (key, False)):
         status, error = await client.send("POST", PATH, {"all": True})
         assert (status, "hidden" in error["message"]) == (409, sees)
@@ -62,7 +62,7 @@ async def test_an_order_whose_answer_was_lost_is_not_reported_as_refused(admin, 
     order = ("POST", PATH, {"all": True})
     assert (await admin.request(*order, **{"Idempotency-Key": "first"}))[0] == 200
     run = await admin.get(PATH)
-    answer(world, CHECK_REBOOT, RebootObstacles(["the reboot of node node-2 is in progress"], []))
+    answer(world, CHECK_REBOOT, RebootBlockers(["the reboot of node node-2 is in progress"], []))
     status, again, _ = await admin.request(*order, **{"Idempotency-Key": "first"})
     assert (status, again["data"]["problems"], await admin.get(PATH)) == (200, [], run)
     assert (await admin.request(*order, **{"Idempotency-Key": "second"}))[0] == 409
@@ -72,6 +72,6 @@ async def test_an_order_whose_answer_was_lost_is_not_reported_as_refused(admin, 
 async def test_a_cluster_with_older_nodes_is_told_to_upgrade_and_not_to_accept_a_gap(dry_run):
     world = World()
     await world.found(feature_level=3)
-    answer(world, CHECK_REBOOT, RebootObstacles([], ["node-1: the cluster would lose its quorum"]))
+    answer(world, CHECK_REBOOT, RebootBlockers([], ["node-1: the cluster would lose its quorum"]))
     status, error = await Client(world, await world.login()).send("POST", PATH, {"all": True, "dry_run": dry_run})
     assert (status, "level" in error.get("message", "")) == (409, True)

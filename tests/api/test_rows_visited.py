@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from api.catalog import all_routes
-from api.openapi.examples import example_of
+from api.openapi.examples import make_example
 from consensus import commands
 from consensus.apply import app as apply_app
 from consensus.model.tenant import Defaults, Quotas, Tenant
@@ -79,7 +79,7 @@ def _no_tracebacks():
 @pytest.fixture(autouse=True)
 def _no_tuples(monkeypatch):
     """Lookups keep few keys in a tuple, in which visits are not counted."""
-    monkeypatch.setattr(lookups, "_FEW", 0)
+    monkeypatch.setattr(lookups, "_MAX_TUPLE_MEMBERS", 0)
 
 
 async def make_snapshots():
@@ -167,7 +167,7 @@ def make_request(route, objects):
         body = objects.body(route)
     except KeyError:
         body = None
-    return route.method, path, body or (None if route.body is None else example_of(route.body))
+    return route.method, path, body or (None if route.body is None else make_example(route.body))
 
 
 @pytest.mark.slow

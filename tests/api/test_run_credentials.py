@@ -11,7 +11,7 @@ import msgspec
 import pytest
 import trio
 
-from api.admission.pipeline_runs import _REQUESTS
+from api.admission.pipeline_runs import _ALLOWED_REQUESTS
 from api.auth import run_tokens
 from api.catalog import all_routes
 from api.serve import serve
@@ -62,8 +62,8 @@ async def test_a_run_deploys_only_its_own_stack_and_is_named_in_the_audit_log(wo
 async def test_every_request_that_is_no_part_of_a_deploy_is_refused(world, admin):
     _, run = await begin_run(world, admin)
     routes = [route for route in all_routes() if route.access is not Access.PUBLIC]
-    assert {route.name for route in routes} >= _REQUESTS
-    others = [route for route in routes if route.name not in _REQUESTS]
+    assert {route.name for route in routes} >= _ALLOWED_REQUESTS
+    others = [route for route in routes if route.name not in _ALLOWED_REQUESTS]
     answers = {each.name: await run.request(each.method, re.sub(r"\{[^}]+\}", "shop", each.path)) for each in others}
     assert [name for name, answer in answers.items() if answer[0] != 403] == []
 

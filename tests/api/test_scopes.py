@@ -14,7 +14,7 @@ from quart.testing.connections import WebsocketResponseError
 
 from api.catalog import all_routes
 from api.resources.route import Route, RouteTableError, check
-from api.routes.nouns import NOUNS
+from api.routes.nouns import RESOURCE_TYPES
 from consensus import commands
 from consensus.log.features import LEVEL, NAMES_PER_NAMESPACE
 from consensus.rights.access import NAMESPACED
@@ -333,7 +333,7 @@ def test_no_read_shows_names_from_outside_the_scope(
         for route in SCOPED:
             if route.reads and "{" not in route.path and route.name not in STREAMS:
                 texts.append(await (await client._client.get("/api" + route.path, headers=client.headers)).get_data())
-        query = "{" + " ".join(f"{noun.plural} {{ {_fields(noun.plural)} }}" for noun in NOUNS) + "}"
+        query = "{" + " ".join(f"{noun.plural} {{ {_fields(noun.plural)} }}" for noun in RESOURCE_TYPES) + "}"
         answer = await client._client.post("/api/graphql", json={"query": query}, headers=client.headers)
         texts.append(await answer.get_data())
         for text in texts:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from api.deps import ImageUnresolved
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from tests.api.test_routes_stacks import of, put
 
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
@@ -95,7 +95,7 @@ async def test_a_name_says_which_volume_it_is(admin: Any, world: Any, history: A
             await admin.send("DELETE", "/stacks/shop")
         await deploy_text(admin, with_volume(key, name))
         state = world.fsm.state
-        (mount,) = find_coming_spec(state, state.apps["shop/db"]).volumes
+        (mount,) = find_target_spec(state, state.apps["shop/db"]).volumes
         seen += {mount.name.removeprefix("shop/")} - set(seen)
         assert seen.index(mount.name.removeprefix("shop/")) == number
         assert len(state.volumes) == len(seen)
@@ -135,7 +135,7 @@ async def test_services_that_share_a_tag_get_its_new_image_together(admin: Any, 
     answer = await deploy_text(admin, "services: {web: {image: shop, user: ann}, worker: {image: shop}}")
     assert of(answer) == {"app web": "update", "app worker": "update"}
     assert "shop: is a new image" in str(answer["warnings"])
-    assert {find_coming_spec(world.fsm.state, app).image_digest for app in world.fsm.state.apps.values()} == {NEW}
+    assert {find_target_spec(world.fsm.state, app).image_digest for app in world.fsm.state.apps.values()} == {NEW}
 
 
 async def test_a_volume_that_gets_a_name_is_another_one_and_the_deploy_says_so(admin: Any) -> None:
@@ -156,7 +156,7 @@ async def test_a_restart_follows_the_tag_if_the_app_always_pulls(
     await admin.send("POST", "/deploy", {"name": "web", "image": "web", "pull_policy": policy})
     world.registry.images["web"] = NEW
     assert (await admin.send("POST", "/restart", {"name": "web"}))[0] == 200
-    assert find_coming_spec(world.fsm.state, world.fsm.state.apps["web"]).image_digest == digest
+    assert find_target_spec(world.fsm.state, world.fsm.state.apps["web"]).image_digest == digest
 
 
 @pytest.mark.parametrize(("policy", "image"), [("always", "report"), ("missing", f"report@{OLD}")])

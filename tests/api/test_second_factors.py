@@ -15,7 +15,7 @@ from quart.testing.connections import WebsocketResponseError
 import api
 from api.app import create_app
 from api.auth import tokens
-from api.auth.identity import ENROLMENT
+from api.auth.identity import ENROLMENT_OPERATIONS
 from api.catalog import all_routes, all_sockets
 from consensus import commands
 from consensus.queries import sealed
@@ -71,12 +71,12 @@ async def knock(world: World, headers: dict[str, str]) -> dict[str, int]:
     """Return the status of every operation that needs credentials, also of sockets and of the registry."""
     client, found = world.app.test_client(), {}
     for route in all_routes():
-        if route.access is not Access.PUBLIC and route.name not in ENROLMENT:
+        if route.access is not Access.PUBLIC and route.name not in ENROLMENT_OPERATIONS:
             found[route.name] = (
                 await client.open(f"/api{concrete(route)}", method=route.method, headers=headers, json={})
             ).status_code
     for socket in all_sockets():
-        if socket.name not in ENROLMENT:
+        if socket.name not in ENROLMENT_OPERATIONS:
             async with client.websocket(f"/api{concrete(socket)}", headers=headers) as connection:
                 with pytest.raises(WebsocketResponseError) as refusal:
                     await connection.receive()
@@ -233,7 +233,7 @@ async def test_who_must_enrol_can_do_nothing_else(world: World, admin: Client) -
     assert (await Person(world, "admin").log_in())[1]["must_enrol"] is True
     assert await key.get("/users")
     assert await (await Person(world, "admin").enrol()).client.get("/users")
-    assert {each.name for each in (*all_routes(), *all_sockets())} >= ENROLMENT
+    assert {each.name for each in (*all_routes(), *all_sockets())} >= ENROLMENT_OPERATIONS
 
 
 async def test_the_secret_is_sealed_and_recovery_codes_outlast_its_key(world: World, olga: Person) -> None:

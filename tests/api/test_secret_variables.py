@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from api.deploy_engine.substitutions import conceal
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.helm.charts.model import RenderedChart
 from consensus.model.app_spec import AppSpec
 from consensus.model.secret_references import expand
@@ -140,7 +140,7 @@ _WORDS = st.lists(st.sampled_from(["HIVE", "SECRET", "$(", ")", "abcd", "abcde",
 @given(values=st.lists(_WORDS, min_size=1, max_size=3), word=_WORDS)
 def test_a_container_gets_the_text_of_the_files(values: list[str], word: str) -> None:
     apps = {"web": AppSpec(name="web", image="x", command=["run", word])}
-    wanted = Wanted(apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
+    wanted = DesiredObjects(apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
     concealed = conceal(wanted, list(zip("ABC", values, strict=False)))
     spec = concealed.apps["web"]
     variables = {mount.env: concealed.secrets[mount.name].content for mount in spec.secrets}

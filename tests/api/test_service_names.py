@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from api.deploy_engine.free_ports import FREE_PORTS
 from consensus import commands
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from runtime.tasks.container_spec import Replica, container_spec
@@ -59,7 +59,7 @@ def list_changes(answer):
 
 
 def list_ports(world, app):
-    spec = find_coming_spec(world.fsm.state, world.fsm.state.apps[app])
+    spec = find_target_spec(world.fsm.state, world.fsm.state.apps[app])
     return [(port.host_address, port.host_port, port.container_port) for port in spec.ports]
 
 

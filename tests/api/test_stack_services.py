@@ -8,12 +8,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
 
 
-def deployed(project: Mapping[str, Any] = {}, **service: Any) -> Wanted:
+def deployed(project: Mapping[str, Any] = {}, **service: Any) -> DesiredObjects:
     """The objects of `project` with the service `web`."""
     given = {**project, "services": {"web": {"image": "nginx", **service}}}
     return translate_project(msgspec.convert(given, ComposeProject, strict=False), "shop")

@@ -29,12 +29,12 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from api.formats.compose.traefik_labels import read_named
+from api.formats.compose.traefik_labels import group_options_by_name
 from consensus.model.http_route import OFF
 from consensus.model.service import Strategy
 from runtime.network.routes import Backend
 from runtime.proxy.config import Access
-from runtime.proxy.htpasswd import users_of
+from runtime.proxy.htpasswd import parse_users
 from runtime.proxy.plan import Replica, RouteTarget
 from tests.api.traefik_files import (
     CASES,
@@ -200,7 +200,7 @@ def run_haproxy(result, backends, folder):
         for route in app.routes
     ]
     access = {
-        each.name: Access(users_of(result.secrets[each.route.basic_auth].content.encode()))
+        each.name: Access(parse_users(result.secrets[each.route.basic_auth].content.encode()))
         for each in targets
         if each.route.basic_auth
     }
@@ -251,7 +251,10 @@ def list_silent_losses(services, result, backends, folder):
         for name in ("one", "two")
         for note in result.notes
         if f"{name}.labels" in note.place
-        or any(f"service {each!r}" in note.message for each in read_named(services[name]["labels"], "http.services"))
+        or any(
+            f"service {each!r}" in note.message
+            for each in group_options_by_name(services[name]["labels"], "http.services")
+        )
         or f"{name}-s" in note.message
     }
     return [f"{name} has neither a route nor a warning" for name in served & {"one", "two"} - named]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from api.deploy_engine.substitutions import conceal, note_shown
+from api.deploy_engine.substitutions import conceal, warn_of_exposed_secrets
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
@@ -110,7 +110,7 @@ def test_a_decrypted_value_in_a_header_is_reported_and_stays_hidden_elsewhere():
     services["one"]["environment"] = {"KEY": "long-token"}
     result = conceal(translate(services), [("DECRYPTED_KEY", "long-token")])
     assert result.apps["one"].env == {"KEY": "$(HIVEMIND_SECRET_DECRYPTED_KEY)"}
-    (note,) = note_shown(result.apps["one"], {"HIVEMIND_SECRET_DECRYPTED_KEY": "long-token"})
+    (note,) = warn_of_exposed_secrets(result.apps["one"], {"HIVEMIND_SECRET_DECRYPTED_KEY": "long-token"})
     assert "one: routes: shows the secret variable DECRYPTED_KEY" in str(note)
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api.deploy_engine.settings_store import SettingsStore, read_settings
 from api.deploy_engine.substitutions import name_secret
 from consensus import commands as c
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import LEVEL
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.versions import version_id
@@ -290,7 +290,7 @@ async def test_a_change_of_settings_brings_all_variables_that_have_changed_witho
         await must(admin, "PUT", "/security/secrets/one?namespace=shop", {"value": "value-of-two"})
     await must(admin, "PATCH", SETTINGS, {"services": {"web": {"variables": {"OTHER": "1"}}}})
     state = world.fsm.state
-    spec = find_coming_spec(state, state.apps["shop/web"])
+    spec = find_target_spec(state, state.apps["shop/web"])
     values = {world.deps.secret_values.open(state, each.name, each.used_version) for each in spec.secrets}
     values |= {state.config_versions[version_id(each.name, each.used_version)].content for each in spec.configs}
     assert values == {b"value-of-two", b"key=value-of-two", b"new" if change == "flags" else b"old"}
@@ -314,5 +314,5 @@ async def test_a_value_that_an_earlier_run_has_stored_with_the_files_stays_hidde
         await must(admin, "PUT", PIPELINE, SPEC | {"stack_config": {"secret_variables": {"KEY": "two"}}})
     await must(admin, "PATCH", SETTINGS, {"variables": {"OTHER": "set"}})
     state = world.fsm.state
-    assert find_coming_spec(state, state.apps["shop/web"]).env == {"KEY": REFERENCE, "OTHER": "set"}
+    assert find_target_spec(state, state.apps["shop/web"]).env == {"KEY": REFERENCE, "OTHER": "set"}
     assert value not in str([await admin.get(SETTINGS), await admin.get("/stacks/shop/file")])

@@ -23,7 +23,7 @@ import trio
 from msgspec.structs import force_setattr
 
 from api.interfaces.upgrade import UpgradeStatus
-from api.openapi.examples import example_of
+from api.openapi.examples import make_example
 from api.resources.route import Route
 from consensus import commands
 from consensus.model.copy_record import Comparison, unique_name
@@ -126,7 +126,7 @@ def _make_default(route: Route[Any]) -> Case:
         return Case(name=new[collection].get("name", "new"), before=[("POST", collection, new[collection])])
     if route.path.endswith("/owner"):
         return Case({"owner": "admin"})
-    return Case(route.body and example_of(route.body))
+    return Case(route.body and make_example(route.body))
 
 
 async def _complete_update(world: PopulatedWorld) -> None:

@@ -17,7 +17,7 @@ from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
 from api.formats.compose.reading import read_project
 from api.http.errors import InvalidRequest
-from hivemind.cli.compat.compose import NEEDLESS, translate_compose
+from hivemind.cli.compat.compose import REDUNDANT_FLAGS, translate_compose
 from hivemind.cli.main import cli
 
 pytestmark = pytest.mark.soak
@@ -49,7 +49,12 @@ def test_each_flag_works_or_is_announced_or_refused():
         for (flag, *value), words in [*cases, *((flag, [verb, *flag]) for flag in list_flags(read_help(verb)))]:
             count += 1
             meaning = translate_compose(["compose", *words], on_terminal=True)
-            if meaning is None or meaning.answer or flag in NEEDLESS or any(flag in each for each in meaning.warnings):
+            if (
+                meaning is None
+                or meaning.answer
+                or flag in REDUNDANT_FLAGS
+                or any(flag in each for each in meaning.warnings)
+            ):
                 continue
             option = find_option(meaning.words, flag) if flag in meaning.words else None
             is_misread = option is not None and (option.is_flag == bool(value) or option.name == "namespace")

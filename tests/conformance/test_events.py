@@ -10,7 +10,7 @@ import httpx2
 import trio
 from trio_websocket import open_websocket_url
 
-from hivemind.client.exec import _make_sends_harmless
+from hivemind.client.exec import _patch_websocket_send
 from tests.conformance.world import World, lines_of
 
 TYPES = (
@@ -58,7 +58,7 @@ async def test_websocket_events(world: World) -> None:
     """Every event of an app's life has a type, an id to resume from, and data with a timestamp."""
     seen: list[dict[str, Any]] = []
     async with open_websocket_url(_socket_url(world, 2, world.token, "&resources=app/temporary")) as socket:
-        _make_sends_harmless(socket)
+        _patch_websocket_send(socket)
         await trio.to_thread.run_sync(_deploy_temporary_app, world)
         with trio.fail_after(60):
             while not any(event["data"].get("new_status") == "healthy" for event in seen):
@@ -69,7 +69,7 @@ async def test_websocket_events(world: World) -> None:
     # Past events, read from the beginning of the log at another node.
     epoch = seen[0]["id"].partition(".")[0]
     async with open_websocket_url(_socket_url(world, 3, world.token, f"&since={epoch}.0.0&types=node_joined")) as other:
-        _make_sends_harmless(other)
+        _patch_websocket_send(other)
         seen.append(json.loads(await other.get_message()))
     assert {event["type"] for event in seen} == SEEN_HERE
     for event in seen:

@@ -7,7 +7,7 @@ import pytest
 from consensus import commands as c
 from consensus.log.features import LEVEL
 from consensus.model.mounts import BindMount, VolumeMount
-from consensus.model.task import HOLDER, Health, TaskState, TaskStatus
+from consensus.model.task import NETWORK_HOLDER, Health, TaskState, TaskStatus
 from consensus.queries.hostnames import find_hostname
 from tests.consensus.making import Feed, spec
 
@@ -86,7 +86,9 @@ def test_others_get_the_hostname_of_their_spec_or_engine(fields):
     assert set(list_hostnames(deploy(**fields))) == {None}
 
 
-@pytest.mark.parametrize(("holder", "expected"), [({}, "a" * 12), ({HOLDER: TaskStatus(engine_id="b" * 64)}, "b" * 12)])
+@pytest.mark.parametrize(
+    ("holder", "expected"), [({}, "a" * 12), ({NETWORK_HOLDER: TaskStatus(engine_id="b" * 64)}, "b" * 12)]
+)
 def test_an_upgrade_keeps_the_hostname_that_the_engine_chose(holder, expected):
     feed = deploy(level=6, **DATA)
     status = TaskStatus(state=TaskState.RUNNING, health=Health.NONE, engine_id="a" * 64)

@@ -15,7 +15,7 @@ from consensus.model.job import JobSpec
 from consensus.model.security_policy import SecurityPolicy, VulnerabilityException
 from consensus.model.strategy import ABTesting, Simple, Variant
 from consensus.outcomes import Refusal
-from consensus.queries.image_policy import judge_images
+from consensus.queries.image_policy import evaluate_images
 from tests.consensus.apply.test_deployment import begin, move
 from tests.consensus.making import Feed, spec
 
@@ -88,7 +88,7 @@ def test_a_policy_holds_in_its_namespaces_and_default_where_no_other_does(feed: 
     high = f"busybox@{HIGH}"
 
     def policies(namespace: str) -> list[tuple[str, bool]]:
-        return [(one.policy, one.blocks) for _, one in judge_images(feed.state, [high], namespace, 0.0)]
+        return [(one.policy, one.blocks) for _, one in evaluate_images(feed.state, [high], namespace, 0.0)]
 
     assert policies("shop") == [("strict", True)]
     assert policies("other") == [("default", False)]
@@ -116,7 +116,7 @@ def test_a_policy_holds_in_its_namespaces_and_default_where_no_other_does(feed: 
 def test_what_makes_an_image_compliant(feed: Feed, fields: dict[str, Any], compliant: bool) -> None:
     """`now` is the second day of 1970."""
     feed.accepted(c.UpdateSecurityPolicy(SecurityPolicy(id="strict", **fields)))
-    assert (not list(judge_images(feed.state, [f"busybox@{HIGH}"], "default", 86400.0 * 1.5))) is compliant
+    assert (not list(evaluate_images(feed.state, [f"busybox@{HIGH}"], "default", 86400.0 * 1.5))) is compliant
 
 
 def test_the_registry_is_that_of_the_resolved_image() -> None:

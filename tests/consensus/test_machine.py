@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from msgspec.structs import asdict
 
 from consensus import commands as c
-from consensus.apply import _APPLY, apply_command, apply_function
+from consensus.apply import _APPLY, apply_command, get_handler
 from consensus.apply.draft import Draft
 from consensus.log.entry import MAX_ENTRY_BYTES, CommandId, Entry, encode
 from consensus.log.features import LEVEL
@@ -24,7 +24,7 @@ from consensus.replica.state_machine import SESSION_TTL_S, StateMachine
 from consensus.steps import run_steps
 from consensus.store.indexes import rebuild_indexes
 from consensus.store.persistent_map import Map
-from consensus.store.state import State, free_in_pieces
+from consensus.store.state import State, free_in_chunks
 from tests.consensus.making import Feed, facts, spec
 from tests.consensus.random_commands import random_command
 
@@ -49,7 +49,7 @@ def fed(seed: int, steps: int) -> Feed:
 def test_every_command_has_an_apply_function() -> None:
     assert set(_APPLY) <= set(c.AnyCommand.__args__)
     for command in c.AnyCommand.__args__:
-        assert apply_function(command)
+        assert get_handler(command)
 
 
 @pytest.mark.slow
@@ -353,7 +353,7 @@ def test_a_replaced_state_is_freed_a_hundred_rows_at_a_time() -> None:
             freed += 1
 
     holder = [State(apps=Map((str(number), Row()) for number in range(250)))]  # type: ignore[misc]
-    steps = [freed for _ in free_in_pieces(holder)]
+    steps = [freed for _ in free_in_chunks(holder)]
     assert steps[0] == 0
     assert max(b - a for a, b in itertools.pairwise(steps)) == 100
     assert freed == 250

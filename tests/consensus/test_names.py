@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.model.namespace import domain, in_url, qualified, short, split, word
+from consensus.model.namespace import domain, flatten_reference, format_for_url, qualified, short, split
 from consensus.store.names import (
     AmbiguousName,
     find_key,
@@ -110,11 +110,11 @@ def test_an_unqualified_reference_resolves_to_another_namespace_only_if_the_clie
 def test_references_without_a_slash_are_unambiguous(one: str, name: str, other: str, other_name: str) -> None:
     """The cases include `web-db` in `shop` and `db` in `shop-web`."""
     references = {qualified(one, name), qualified(other, other_name), name, other_name}
-    assert len({word(reference) for reference in references}) == len(references)
-    assert not any("/" in word(reference) for reference in references)
+    assert len({flatten_reference(reference) for reference in references}) == len(references)
+    assert not any("/" in flatten_reference(reference) for reference in references)
 
 
 def test_forms_of_a_reference() -> None:
-    assert (in_url("web"), in_url("shop/web")) == ("web", "web?namespace=shop")
+    assert (format_for_url("web"), format_for_url("shop/web")) == ("web", "web?namespace=shop")
     assert (domain("web"), domain("shop/web")) == ("web", "web.shop")
-    assert (word("web"), word("shop/web")) == ("web", "web-IN-shop")
+    assert (flatten_reference("web"), flatten_reference("shop/web")) == ("web", "web-IN-shop")

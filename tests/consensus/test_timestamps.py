@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.cluster import Cluster
-from consensus.model.second_factor import LONGEST_WAIT_S, SecondFactor
+from consensus.model.second_factor import MAX_LOCKOUT_S, SecondFactor
 from consensus.model.user import ApiKey, Role
 from consensus.queries.future_times import list_future_s, restart_waits
 from consensus.store.tables import TABLES
@@ -42,7 +42,7 @@ OUTSIDE_THE_STATE = {
     "runtime/backups/clusters/saved_states.py": "the order is recorded, and retention does not read the clock",
     "runtime/backups/repository/repository.py": "points have sequence numbers, and retention does not read the clock",
     "runtime/backups/repository/restic/store.py": "snapshots repeat the times of points; locks expire as in restic",
-    "runtime/engine/process/task_files.py": "the engine's times, which `trust_time_s` checks",
+    "runtime/engine/process/task_files.py": "the engine's times, which `plausible_time_s` checks",
     "runtime/engine/process/volumes.py": "only shown",
     "runtime/engine/reserve.py": "stores no time",
     "runtime/history/sampler.py": "the usage history starts over if the clock is off by more than its length",
@@ -126,7 +126,7 @@ def test_restarting_waits_changes_no_event_and_no_expiry():
     assert all(restart_waits(row, command) is row for _, row in list_rows(feed.state))
 
 
-@pytest.mark.parametrize(("left_s", "kept_s"), [(LONGEST_WAIT_S, LONGEST_WAIT_S), (YEAR_S, 0.0)])
+@pytest.mark.parametrize(("left_s", "kept_s"), [(MAX_LOCKOUT_S, MAX_LOCKOUT_S), (YEAR_S, 0.0)])
 def test_only_an_impossibly_long_lockout_is_ended(left_s, kept_s):
     required = {each.name: None for each in msgspec.structs.fields(SecondFactor) if each.required}
     factor = SecondFactor(**required, locked_until_s=6000.0 + left_s)

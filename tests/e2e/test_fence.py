@@ -52,7 +52,7 @@ def _check(cluster, figure):
 
     def list_running(node):
         running = (each for each in node.inspect_all(app="db") if each["State"]["Running"])
-        return {labels.name_beside(each["Config"]["Labels"][labels.TASK]): each for each in running}
+        return {labels.side_container_name(each["Config"]["Labels"][labels.TASK]): each for each in running}
 
     def keeps_answering(node, replica):
         until_s = time.monotonic() + 1.2 * LEASE_S

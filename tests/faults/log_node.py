@@ -34,7 +34,7 @@ from consensus.outcomes import Refusal
 from consensus.raft import OutcomeUnknown, RaftConfig, RaftError, RaftNode
 from consensus.replica.proposer import ClusterProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.cluster.forwarding import BATCH_SERVICE, SERVICE, Forwarding
+from hivemind.cluster.forwarding import BATCH_SERVICE, SERVICE, ProposalForwarder
 from hivemind.node import heap
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.channel import PeerChannel
@@ -95,8 +95,8 @@ class LogNode:
             if config.get("found"):
                 self.raft.found()
             else:
-                self.raft.learn(config["learn"])
-        self.forwarding = Forwarding(self.raft, self.channel)
+                self.raft.join_as_learner(config["learn"])
+        self.forwarding = ProposalForwarder(self.raft, self.channel)
         session = f"{identity.node_id}-{secrets.token_hex(4)}"
         self.proposer = ClusterProposer(self.fsm, self.forwarding.submit, session=session, leader_wait_s=3.0)
         self.channel.serve(SERVICE, self.forwarding.serve)

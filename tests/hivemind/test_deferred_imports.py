@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hivemind.deferred_imports import PackageStandIn, StandIn, clean_docstring, defer_calls, replace_modules
+from hivemind.deferred_imports import LazyModule, LazyPackage, clean_docstring, defer_calls, replace_modules
 
 LIBRARY = """
 import slow_module
@@ -36,7 +36,7 @@ def modules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
 
 
 def test_modules_are_imported_at_their_first_use(modules) -> None:
-    with replace_modules(StandIn("slow_module"), defer_calls("slow_function", "double"), hidden=("slow_option",)):
+    with replace_modules(LazyModule("slow_module"), defer_calls("slow_function", "double"), hidden=("slow_option",)):
         import some_library
     assert not SLOW & sys.modules.keys()
     assert (some_library.slow_module.VALUE, some_library.double(4), some_library.slow_option) == (7, 8, None)
@@ -46,7 +46,7 @@ def test_modules_are_imported_at_their_first_use(modules) -> None:
 
 
 def test_a_library_that_needs_a_module_at_once_gets_it(modules) -> None:
-    with replace_modules(StandIn("slow_function")):
+    with replace_modules(LazyModule("slow_function")):
         import some_library
     assert some_library.double is sys.modules["slow_function"].double
 
@@ -55,16 +55,16 @@ def test_a_module_of_a_package_imports_the_package(modules, tmp_path: Path) -> N
     (tmp_path / "slow_package").mkdir()
     (tmp_path / "slow_package/__init__.py").write_text("VALUE = 7")
     (tmp_path / "slow_package/part.py").write_text("from . import VALUE")
-    with replace_modules(PackageStandIn("slow_package")):
+    with replace_modules(LazyPackage("slow_package")):
         import slow_package as first
 
-        assert isinstance(first, PackageStandIn)
+        assert isinstance(first, LazyPackage)
         import slow_package.part
     assert first.VALUE == first.part.VALUE == slow_package.part.VALUE == 7
 
 
 def test_imported_modules_stay() -> None:
-    with replace_modules(StandIn("inspect"), hidden=("subprocess",)):
+    with replace_modules(LazyModule("inspect"), hidden=("subprocess",)):
         assert (sys.modules["inspect"], sys.modules["subprocess"]) == (inspect, subprocess)
     assert (sys.modules["inspect"], sys.modules["subprocess"]) == (inspect, subprocess)
 
@@ -78,10 +78,10 @@ def test_docstrings_are_cleaned_as_by_inspect(text: str) -> None:
 
 def test_the_libraries_of_commands_keep_their_features() -> None:
     program = """
-from hivemind.deferred_imports import StandIn, import_command_libraries
+from hivemind.deferred_imports import LazyModule, import_command_libraries
 import_command_libraries()
 import click, msgspec, socket, sys, urllib.parse, uuid
-assert not any(module is None or isinstance(module, StandIn) for module in sys.modules.values())
+assert not any(module is None or isinstance(module, LazyModule) for module in sys.modules.values())
 assert msgspec.json.schema(list[int]) == {"type": "array", "items": {"type": "integer"}}
 assert msgspec.inspect.type_info(int) == msgspec.inspect.IntType()
 assert urllib.parse.urlsplit("http://[::1]:80").hostname == "::1"

@@ -24,7 +24,7 @@ from api.formats.catalog import folders
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.reading import read_project
 from api.formats.helm.charts.chart import read_archive
-from api.formats.helm.charts.child import render_apart
+from api.formats.helm.charts.child import render_in_child_process
 from api.formats.helm.charts.model import ChartError, ChartRequest
 from api.formats.kubernetes.manifests import translate_manifests
 from api.http.errors import InvalidRequest
@@ -36,7 +36,7 @@ from hivemind.cli.inputs import spec_file
 from hivemind.deploying.charts import load_values
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.manifests import limit_files, read_documents
-from hivemind.from_checkout.formats import fill_in
+from hivemind.from_checkout.formats import substitute_variables
 from runtime.engine.base import ContainerSpec
 from runtime.engine.env_file import with_env_file
 from runtime.engine.errors import InvalidSpec
@@ -276,7 +276,7 @@ def test_the_manifests_of_a_folder_and_their_variables_share_the_limit(tmp_path:
     for name in "ab":
         (tmp_path / f"{name}.yaml").write_text(f"kind: K\na: &a {LONG}\nb: [{'*a,' * 500}]")
     assert_refused(limit_files()(lambda: list(read_documents(str(tmp_path)))))
-    assert_refused(limit_files()(lambda: fill_in(["x${A}"] * 1000, {"A": LONG})))
+    assert_refused(limit_files()(lambda: substitute_variables(["x${A}"] * 1000, {"A": LONG})))
 
 
 def test_the_templates_of_a_source_share_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -307,7 +307,7 @@ def test_a_long_header_is_refused_before_it_is_read() -> None:
 async def test_what_templates_make_is_limited_before_the_daemon_gets_it() -> None:
     chart = archive({"templates/NOTES.txt": '{{ repeat 20000000 "x" }}'})
     with pytest.raises(ChartError, match="the rendered chart has more than 16 MiB"):
-        await render_apart(ChartRequest(archive=chart, values={}, name="r", namespace="default", revision=1))
+        await render_in_child_process(ChartRequest(archive=chart, values={}, name="r", namespace="default", revision=1))
 
 
 @pytest.mark.slow

@@ -28,10 +28,10 @@ from consensus.queries.image_updates import list_due_images
 from consensus.queries.volume_groups import list_mounted, map_companions
 from hivemind.certificates import agenda as certificates
 from hivemind.orchestrator import image_updates
-from hivemind.orchestrator.new_versions import DataWatch
+from hivemind.orchestrator.new_versions import NewVersionWatch
 from hivemind.orchestrator.scheduler import preempt, snapshot
 from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, Reserved, ReservedCache, millis
-from hivemind.orchestrator.volumes.groups import Layout
+from hivemind.orchestrator.volumes.groups import MountLayout
 from runtime.network.dns.clients import Clients
 from runtime.network.route_table import RouteTable
 from runtime.proxy.plan import TargetTable
@@ -139,16 +139,16 @@ def follow_proxy_targets(history):
 
 def follow_new_versions(history):
     """The commands are not applied here, so those of an earlier plan stay due."""
-    kept, earlier = DataWatch(), {}
+    kept, earlier = NewVersionWatch(), {}
     for state, touched, wall_s in history:
         planned = {each.app: each for each in kept.plan(state, touched, wall_s)}
-        fresh = {each.app: each for each in DataWatch().plan(state, state.apps, wall_s)}
+        fresh = {each.app: each for each in NewVersionWatch().plan(state, state.apps, wall_s)}
         yield {name: each for name, each in earlier.items() if fresh.get(name) == each} | planned, fresh
         earlier = fresh
 
 
 def follow_image_updates(history):
-    kept = image_updates.ImageAgenda()
+    kept = image_updates.ImageCheckSchedule()
     for state, _, wall_s in history:
 
         def has_work(name, state=state, wall_s=wall_s):
@@ -165,7 +165,7 @@ def follow_image_updates(history):
 def follow_certificates(history):
     seen = planned = None
     for state, _, _ in history:
-        inputs, fresh = certificates.list_inputs(state), certificates.agenda(state, 1000.0)
+        inputs, fresh = certificates.list_inputs(state), certificates.plan_certificates(state, 1000.0)
         if seen is None or any(new is not old for new, old in zip(inputs, seen, strict=True)):
             seen, planned = inputs, fresh
         yield planned, fresh
@@ -185,7 +185,7 @@ def follow_companions(history):
 
 def follow_layout(history):
     for state, _, _ in history:
-        layout, mounted = Layout(state), list(list_mounted(state))
+        layout, mounted = MountLayout(state), list(list_mounted(state))
         for name in sorted(state.volumes):
             specs = [each for each, names in mounted if name in names]
             yield sorted(each.name for each in layout.list_specs([name])), sorted(each.name for each in specs)
@@ -196,7 +196,10 @@ def follow_volume_users(history):
     for state, _, _ in history:
         for name in state.volumes:
             users = [t for t in state.tasks.values() if name in {m.name for m in state.resolve_spec(t).all_volumes}]
-            yield {task.id for task in snapshot._users(state, {name}).get(name, ())}, {task.id for task in users}
+            yield (
+                {task.id for task in snapshot._map_mounting_tasks(state, {name}).get(name, ())},
+                {task.id for task in users},
+            )
 
 
 def follow_bound_ports(history):
@@ -209,13 +212,13 @@ def follow_bound_ports(history):
 def follow_least_priority(history):
     for state, _, _ in history:
         least = min((state.priority(app.spec) for app in state.apps.values()), default=0)
-        yield preempt._find_least_priority(state), least
+        yield preempt._find_lowest_priority(state), least
 
 
 def follow_host_paths(history):
     for state, _, _ in history:
         paths = {path for each in state.specs.values() for path in each.host_paths}
-        paths.update(volume.path for volume in state.volumes.values() if volume.is_anywhere and volume.path)
+        paths.update(volume.path for volume in state.volumes.values() if volume.is_per_node and volume.path)
         yield set().union(*host_paths._list_sources(state)), paths
 
 

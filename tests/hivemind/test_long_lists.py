@@ -20,7 +20,7 @@ from hivemind.orchestrator.dry_run import dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.terminal.readable import format_ports
 from runtime.network.dns import names
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from runtime.proxy.plan import app_targets
 from runtime.tasks.container_spec import Replica, container_spec
 from tests.api.conftest import Client, World
@@ -34,7 +34,7 @@ def work_on_a_node(state: State) -> None:
     node = state.nodes["node-1"]
     node = replace(node, subnet="10.244.1.0/24", facts=replace(node.facts, overlay=OverlayMode.VXLAN))
     state = replace(state, nodes=state.nodes.set(node.id, node))
-    assert Compiler(node.id).update(state, state.apps, {}) is not None
+    assert RulesetCompiler(node.id).update(state, state.apps, {}) is not None
     names.targets(state, frozenset(), "web")
     for task in state.tasks.values():
         app, spec = state.apps[task.app], state.resolve_spec(task)

@@ -16,13 +16,13 @@ from consensus.model.network import OverlayMode
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.volume import Volume
-from hivemind.certificates.agenda import agenda
+from hivemind.certificates.agenda import plan_certificates
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.observer import Observer
 from hivemind.orchestrator.plans import Plans
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from runtime.network.nft.compiler import Compiler
-from runtime.network.nft.isolation import Members, Network
+from runtime.network.nft.compiler import RulesetCompiler
+from runtime.network.nft.isolation import IsolationMembers, Network
 from runtime.network.nft.ruleset import IPV4
 from runtime.network.route_table import RouteTable
 from runtime.proxy.plan import TargetTable
@@ -76,7 +76,7 @@ def serve_good(state):
     plans = Plans(Observer("n1", OrchestratorConfig()), OrchestratorConfig(), NodeMetrics, state)
     jobs = [job for stage in plans.stages() if (job := stage(state, 0.0, WALL_S)) is not None]
     done = set()
-    for command in [*(command for job in jobs for command in job.make()), *agenda(state, WALL_S).commands]:
+    for command in [*(command for job in jobs for command in job.make()), *plan_certificates(state, WALL_S).commands]:
         if isinstance(command, c.PlaceTasks):
             done |= {f"placed {each.task_id}" for each in command.placements if each.node_id}
         else:
@@ -87,7 +87,7 @@ def serve_good(state):
     done |= {f"{frontend} leads to {route}" for frontend, route in routes.routes.items()}
     targets.update(state, targets.affected(state, state.apps))
     done |= set(map(repr, targets.targets))
-    rules = Compiler("n1").update(state, state.apps, {})
+    rules = RulesetCompiler("n1").update(state, state.apps, {})
     done |= {f"good rule {chain}" for chain in rules.chains.values() if "10.244.0.3" in repr(chain)}
     return {each for each in done if "good" in each}
 
@@ -116,7 +116,7 @@ def test_containers_whose_networks_cannot_be_read_are_closed():
     for bad in list_bad_specs(state, AppSpec):
         force_setattr(bad, "networks", Poison())
         bad.__dict__.clear()
-    members = Members()
+    members = IsolationMembers()
     with record_failures():
         members.update(state, state.apps, {})
     rules = repr(members.rules(Network(IPV4, "10.244.0.0/24", frozenset(["10.244.0.1"]), ("10.244.0.0/16",))))

@@ -13,7 +13,7 @@ import subprocess, sys, threading
 from pathlib import Path
 from socket import AF_INET
 import trio
-from hivemind.own_address import LOOPBACK, address_of_card, await_network, own_address
+from hivemind.own_address import LOOPBACK, find_physical_address, await_network, own_address
 
 def ip(words):
     subprocess.run(["ip", *words.split()], check=True)
@@ -29,7 +29,7 @@ for name, address in (("docker0", "172.17.0.1/16"), ("test-card", "169.254.7.7/1
     ip(f"addr add {address} dev {name}")
     ip(f"link set {name} up")
     ip(f"link set {name}-other up")
-assert address_of_card({AF_INET}, Path(sys.argv[1])) == "10.0.0.2"
+assert find_physical_address({AF_INET}, Path(sys.argv[1])) == "10.0.0.2"
 assert own_address("0.0.0.0") == LOOPBACK and waiting.is_alive()
 
 ip("route add default via 10.0.0.1")

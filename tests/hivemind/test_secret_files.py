@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from api.auth.passwords import hash_password, verify_password
 from hivemind import config
-from hivemind.cli.commands.volumes.files import _find_passphrase, _unseal
+from hivemind.cli.commands.volumes.files import _decrypt, _find_passphrase
 from hivemind.cli.inputs.password_input import read_password
 from hivemind.cli.main import cli
 from hivemind.secret_files import BadSecretFile, list_passphrases, read_passphrase
@@ -59,9 +59,9 @@ def test_archives_of_earlier_releases_open(tmp_path, monkeypatch):
         sealer = sealing.Sealer(then.strip())
         archive = io.BytesIO(sealer.seal(b"rows") + sealer.finish())
         file.write_bytes(now)
-        assert list(_unseal(archive, _find_passphrase(archive, list_passphrases(file), file), file)) == [b"rows"]
+        assert list(_decrypt(archive, _find_passphrase(archive, list_passphrases(file), file), file)) == [b"rows"]
     with pytest.raises(click.ClickException, match="the passphrase is wrong"):
-        list(_unseal(archive, _find_passphrase(archive, [b"other", b""], file), file))
+        list(_decrypt(archive, _find_passphrase(archive, [b"other", b""], file), file))
 
 
 def test_a_password_that_was_stored_with_a_byte_order_mark_works_with_and_without_it():

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from runtime.data_mounts.memory_folder import folder_of_node
+from runtime.data_mounts.memory_folder import node_memory_folder
 from tests.support.cluster import Cluster, Node
 from tests.support.knot import TSIG_SECRET, knot
 from tests.support.leaders import leader, wait_all_voting
@@ -68,7 +68,7 @@ def private_key(cluster: Cluster, node: Node) -> bytes:
     """A line of the private key that the node's proxy uses."""
     with cluster.client(node.number) as client:
         cluster_id = client.get("/api/cluster").json()["data"]["id"]
-    (file,) = folder_of_node(cluster_id, f"proxy-{node.name}").path.glob("certificate-*.pem")
+    (file,) = node_memory_folder(cluster_id, f"proxy-{node.name}").path.glob("certificate-*.pem")
     lines = file.read_bytes().splitlines()
     return lines[lines.index(b"-----BEGIN PRIVATE KEY-----") + 1]
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import httpx2
 
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.conformance.cases import by_heading
 from tests.conformance.shapes import Allowed, differences
 from tests.hivemind.cloud.ec2 import ec2
@@ -79,12 +79,12 @@ def _follow(cluster: Cluster, folder: Path, endpoint: str) -> None:
     assert made["state"] == "pending"
 
     wrong = hivemind("cloud", "create", "other", "--provider", "aws", "--type", "t3.micro", "--no-join", "--image", "x")
-    assert wrong.exit_code == Exit.CONFLICT
+    assert wrong.exit_code == ExitCode.CONFLICT
     assert "AWS: InvalidAMIID" in wrong.stderr
     (found,) = ask("cloud", "ls")
     assert (found["id"], found["state"], found["tags"]) == (made["id"], "running", operation.request["tags"])
     assert list(differences(operation.response, found, Allowed())) == []
-    assert hivemind("cloud-provider", "delete", "aws").exit_code == Exit.CONFLICT
+    assert hivemind("cloud-provider", "delete", "aws").exit_code == ExitCode.CONFLICT
     _use_pool(ask)
     ask("cloud", "stop", "web-server")
     assert ask("cloud", "info", "web-server")["state"] == "stopped"

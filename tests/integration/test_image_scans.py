@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.conformance.cases import by_heading
 from tests.conformance.shapes import Allowed, differences
 from tests.hivemind.manual.followed import pages
@@ -59,12 +59,12 @@ def test_a_policy_blocks_the_deploy_and_not_the_rollback(docker_host: str, tmp_p
             return json.loads(hivemind(*arguments, "-o", "json").stdout)
 
         missing = hivemind("image", "scan", old)
-        assert missing.exit_code == Exit.GENERAL
+        assert missing.exit_code == ExitCode.GENERAL
         assert "there is no vulnerability database" in missing.stderr
 
         write_trivy_db(cluster.node(2).data_dir / "trivy", ADVISORIES)
         scanned = hivemind("image", "scan", old)
-        assert scanned.exit_code == Exit.VULNERABLE
+        assert scanned.exit_code == ExitCode.VULNERABLE
         assert "1 high, 1 medium, 1 low" in scanned.stdout
         assert hivemind("image", "scan", old, "--severity", "critical").exit_code == 0
         example = by_heading()["Scan Container Image"].response
@@ -79,7 +79,7 @@ def test_a_policy_blocks_the_deploy_and_not_the_rollback(docker_host: str, tmp_p
         policy.write_text("id: strict\n")
         assert hivemind("security-policy", "create", "-f", str(policy)).exit_code == 0
         refused = hivemind("app", "deploy", "-d", "--name", "other", "--image", old)
-        assert refused.exit_code == Exit.CONFLICT
+        assert refused.exit_code == ExitCode.CONFLICT
         assert "security policy 'strict' refuses image" in refused.stderr
 
         assert hivemind("app", "update", "web", "--image", updated).exit_code == 0

@@ -24,31 +24,31 @@ from tests.support.waiting import wait_until
 
 OF_PROCESS_ENGINE = "UsageMeter._last"
 BOUNDED = {
-    "EventLog._events": "consensus.replica.events.REMEMBERED",
-    "State.audit": "consensus.model.audit.REMEMBERED",
-    "State.deployments": "consensus.apply.draft.REMEMBERED_DEPLOYMENTS",
+    "EventLog._events": "consensus.replica.events.MAX_RETAINED_EVENTS",
+    "State.audit": "consensus.model.audit.MAX_AUDIT_RECORDS",
+    "State.deployments": "consensus.apply.draft.MAX_FINISHED_DEPLOYMENTS",
     "State.found_by": "the deployments; test_lookups.py shows that it has only keys of the tables",
     "StateMachine.checkpoints": "consensus.replica.state_machine.CHECKPOINTS_KEPT",
     "Journal._entries": "RaftConfig.snapshot_after_entries",
     "Segment.ends": "RaftConfig.segment_bytes",
-    "Frames._frames": "api.events.frames.REMEMBERED_BYTES",
+    "Frames._frames": "api.events.frames.MAX_CACHE_BYTES",
     "OrderedKeys._rows": "one table, as it was at the last list",
     "OrderedKeys._places": "the keys of that table",
     "OrderedKeys._lists": "the keys of that table",
-    "Authenticator._tokens": "api.auth.authenticator.MAX_REMEMBERED",
-    "Authenticator._verified": "api.auth.authenticator.MAX_REMEMBERED",
-    "KeptLogs._entries": "runtime.logs.kept_logs.MAX_LOGS",
-    "UsageStore._containers": "runtime.history.store.MAX_OF_DELETED",
-    "UsageStore._owners": "runtime.history.store.MAX_OF_DELETED",
+    "Authenticator._tokens": "api.auth.authenticator.MAX_CACHE_ENTRIES",
+    "Authenticator._verified": "api.auth.authenticator.MAX_CACHE_ENTRIES",
+    "RetainedLogs._entries": "runtime.logs.kept_logs.MAX_LOGS",
+    "UsageStore._containers": "runtime.history.store.MAX_DELETED_CONTAINERS",
+    "UsageStore._owners": "runtime.history.store.MAX_DELETED_CONTAINERS",
     "BoundLoggerLazyProxy.bind": "one for each logger, at its first use",
     "Deadlines._heap": "trio prunes it at 1,000 stale entries",
-    OF_PROCESS_ENGINE: "each sample drops those older than runtime.engine.process.metrics._OLDEST_S",
+    OF_PROCESS_ENGINE: "each sample drops those older than runtime.engine.process.metrics._MAX_SAMPLE_AGE_S",
 }
 """The holders that grow up to a limit, and that limit. All others must not grow at all."""
 SHORT_LIVED = (
     "StateMachineMatcher.match.",
     "_get_class_mro_and_typevar_mappings.",
-    "fields_of.",
+    "decode_fields.",
 )
 """Reference cycles that are garbage within one step of the loop, by the beginning of a member's name. Any other cycle
 may be in use when the survivors of a collection are excluded (hivemind/node/heap.py), and then stays for good."""

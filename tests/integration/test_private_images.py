@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from runtime.engine.docker_api import Docker
 from tests.support.apps import NOT_YET, containers
 from tests.support.cli import command_line
@@ -55,7 +55,7 @@ def test_logins_are_used_at_once(docker_host: str, tmp_path: Path) -> None:
 
         login = ("registry", "login", host, "-u", "ann", "--password-stdin")
         refused = hivemind(*login, stdin="wrong\n")
-        assert refused.exit_code == Exit.USAGE
+        assert refused.exit_code == ExitCode.USAGE
         assert f"registry {host} rejects the credentials: " in refused.stderr
         assert hivemind(*login, "--no-check", stdin="expired\n").exit_code == 0
         wait_for(f"registry {host} rejects the credentials of secret 'registry-{host.replace(':', '-')}'")

@@ -21,7 +21,7 @@ from hivemind.api_server import certificate
 from hivemind.api_server.certificate import CertificateFiles
 from hivemind.client import SyncClient, fetch_ca
 from hivemind.peer.ca import ClusterCA, make_csr, make_key
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
 from tests.support.addresses import free_addresses
@@ -43,7 +43,7 @@ def founder(tmp_path: Path) -> Iterator[Node]:
 
 def make(folder: Path, ca: ClusterCA, address: str) -> CertificateFiles:
     files = CertificateFiles(folder / "api.pem", folder / "api-key.pem")
-    names = certificate.names_of("node-1", [address])
+    names = certificate.list_certificate_names("node-1", [address])
     certificate.write(files, ca, names, now=certificate.utc_now())
     return files
 
@@ -113,11 +113,11 @@ def test_the_cluster_ca_issues_a_certificate_that_clients_can_verify(tmp_path: P
     trusted = {"SSL_CERT_FILE": str(tmp_path / "ca.pem"), **server}
     assert hivemind("wait", "--nodes", "1", **trusted).returncode == 0
     # Short commands have a client of their own. Without a login, the server refuses them.
-    assert hivemind("ps", **trusted).returncode == Exit.AUTHENTICATION
+    assert hivemind("ps", **trusted).returncode == ExitCode.AUTHENTICATION
     unknown = hivemind("ps", **server)
-    assert (unknown.returncode, "certificate verify failed" in unknown.stderr) == (Exit.CONNECTION, True)
+    assert (unknown.returncode, "certificate verify failed" in unknown.stderr) == (ExitCode.CONNECTION, True)
     missing = hivemind("ps", SSL_CERT_FILE=str(tmp_path / "none"), **server)
-    assert (missing.returncode, missing.stderr.startswith("hivemind: SSL_CERT_FILE: ")) == (Exit.GENERAL, True)
+    assert (missing.returncode, missing.stderr.startswith("hivemind: SSL_CERT_FILE: ")) == (ExitCode.GENERAL, True)
     assert hivemind("admin", "ca", "--data-dir", str(tmp_path)).stderr.startswith("hivemind: no identity in ")
 
 

@@ -196,7 +196,7 @@ def has_stored_finding(cluster: Cluster, folder: Path) -> bool:
     return any(task.status.findings for task in fetch_image(cluster, 1, folder).state.tasks.values())
 
 
-def fetch_image(cluster: Cluster, number: int, folder: Path) -> snapshot.Image:
+def fetch_image(cluster: Cluster, number: int, folder: Path) -> snapshot.StateSnapshot:
     with cluster.client(number, timeout_s=30) as client:
         (folder / "backup").write_bytes(client.get("/api/cluster/backup").raise_for_status().content)
     return snapshot.decode(read_snapshot(folder / "backup").state)

@@ -23,7 +23,7 @@ from typing import Any
 import pytest
 
 from consensus.model.copy_record import copy_id
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from runtime.volumes.sealing import MAGIC
 from tests.support.apps import containers, deploy, wait_running
 from tests.support.cluster import API_PORT, Cluster, Node
@@ -146,7 +146,7 @@ def test_backup_and_restore_keep_every_byte(
     cut = tmp_path / "cut"
     cut.write_bytes(plain.read_bytes()[:-100])
     refused = three.cli(2, "volume", "restore", name, str(cut))
-    assert (refused.returncode, "incomplete archive" in refused.stderr) == (Exit.USAGE, True), refused.stderr
+    assert (refused.returncode, "incomplete archive" in refused.stderr) == (ExitCode.USAGE, True), refused.stderr
     assert digest(directory_of(three, name)) == before
 
 

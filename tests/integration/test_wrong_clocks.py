@@ -151,7 +151,7 @@ def test_a_single_node_boots_much_later_and_is_then_restored(tmp_path: Path, rel
         site.ask(1, "DELETE", "/volumes/deleted")
         site.ask(1, "POST", "/volumes/create", json={"name": "newer"})
         run("backup", "run")
-        assert not Identity.load(node.data_dir).is_early(time.time())
+        assert not Identity.load(node.data_dir).is_not_yet_valid(time.time())
         node.kill9()
         shutil.rmtree(node.data_dir)
 

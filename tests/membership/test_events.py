@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from membership import MAX_EVENT_BYTES, CodecError, MetaTooLarge, lan
 from membership.effects import Exchange, StartTimer, UserEventHeard
-from membership.events import WINDOW, _Received
+from membership.events import WINDOW, _DedupWindow
 from membership.inputs import ExchangeAnswered, Join, Peer, SendEvent, TimerFired
 from membership.messages import Alive, MemberRecord, PushPull, UserEvent
 from membership.timers import GossipTick, PushPullTick
@@ -58,7 +58,7 @@ def test_events_of_unknown_authors_and_in_this_members_name_are_ignored(kit: Any
 @given(numbers=st.lists(st.integers(1, 2 * WINDOW), max_size=60))
 def test_each_number_is_new_once_in_any_order(numbers: list[int]) -> None:
     """Compared with a set. Numbers that are more than a window behind count as received."""
-    window, known = _Received(1), set[int]()
+    window, known = _DedupWindow(1), set[int]()
     for number in numbers:
         behind = max(known, default=0) - number >= WINDOW
         assert window.add(number) == (number not in known and not behind)

@@ -13,7 +13,7 @@ from consensus.model.task import Task
 from runtime.agent import Agent
 from runtime.data_mounts.delivery import DataDelivery
 from runtime.engine.base import Engine
-from runtime.logs.kept_logs import KeptLogs
+from runtime.logs.kept_logs import RetainedLogs
 from tests.runtime.local_cluster import NODE, LocalCluster
 from tests.support.images import BUSYBOX_IMAGE
 
@@ -25,7 +25,7 @@ class Place:
         self.cluster_id = f"test-{uuid.uuid4().hex[:12]}"
         self.cluster = LocalCluster(session=self.cluster_id)
         self.data: DataDelivery | None = None
-        self.kept_logs: KeptLogs | None = None
+        self.kept_logs: RetainedLogs | None = None
 
     def agent(self) -> Agent:
         return Agent(

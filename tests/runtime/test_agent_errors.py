@@ -35,7 +35,7 @@ async def test_no_field_of_one_spec_stops_the_agent(field, nursery, monkeypatch,
     def poison(spec):
         return replace(spec, **{field: Poison()}) if spec.name == "bad" else spec
 
-    monkeypatch.setattr(agent_module, "numbered", poison)
+    monkeypatch.setattr(agent_module, "resolve_port_names", poison)
     with record_failures() as errors:
         cluster = await start(nursery, FakeEngine())
         await cluster.deploy(BAD)
@@ -94,7 +94,7 @@ async def test_a_container_is_kept_while_its_task_cannot_be_read(monkeypatch, au
         await trio.sleep(10)
         first_run.cancel_scope.cancel()
     before = await engine.list({})
-    monkeypatch.setattr(agent_module, "numbered", lambda spec: 1 / 0)
+    monkeypatch.setattr(agent_module, "resolve_port_names", lambda spec: 1 / 0)
     with record_failures() as errors:
         async with trio.open_nursery() as second_run:
             await second_run.start(cluster.agent(engine).run)

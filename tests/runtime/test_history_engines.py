@@ -13,7 +13,7 @@ from runtime.gateway.logs import LogRequest
 from runtime.history.sampler import UsageSampler
 from runtime.history.store import SLOT_S
 from runtime.history.usage import UsageQuery
-from runtime.logs.kept_logs import KeptLogs
+from runtime.logs.kept_logs import RetainedLogs
 from tests.runtime.local_cluster import NODE
 from tests.runtime.place import Place, all_serving, running, spec_of_web
 
@@ -21,7 +21,7 @@ from tests.runtime.place import Place, all_serving, running, spec_of_web
 @pytest.mark.slow
 async def test_a_container_leaves_its_figures_and_its_log(place: Place, tmp_path: Path) -> None:
     """The counters come from the kernel, and the log from the engine's own files. The clock jumps from slot to slot."""
-    place.kept_logs = KeptLogs(tmp_path / "kept")
+    place.kept_logs = RetainedLogs(tmp_path / "kept")
     now_s = 1_000_000.0 * SLOT_S
     async with running(place) as agent:
         usage = UsageSampler(

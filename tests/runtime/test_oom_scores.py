@@ -21,7 +21,7 @@ PROTECTED = {
     "runtime/addresses/keepalived.py": "keepalived holds the floating addresses",
     "hivemind/reboots/machine.py": "the command that reboots a machine, which may be short of memory",
     "runtime/engine/process/engine.py": "the shim, which sets the score of its task",
-    "runtime/engine/process/exec.py": "`_as_task` sets the score",
+    "runtime/engine/process/exec.py": "`_wrap_in_launcher` sets the score",
     "runtime/engine/reserve.py": "systemctl",
     "runtime/network/": "the helpers of the network, which carry traffic or configure the kernel",
     "runtime/proxy/haproxy.py": "HAProxy carries traffic",

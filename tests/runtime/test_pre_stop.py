@@ -9,7 +9,7 @@ from trio.testing import MockClock
 from consensus.commands import DeleteApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import LifecycleAction
-from runtime.tasks.driver import LEAST_GRACE_S
+from runtime.tasks.driver import MIN_GRACE_S
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.test_agent import running
@@ -18,7 +18,7 @@ GRACE_S = 10
 
 
 @pytest.mark.parametrize(
-    ("exit_code", "action_s", "whole_s"), [(0, 4.0, GRACE_S), (1, 4.0, GRACE_S), (0, 60.0, GRACE_S + LEAST_GRACE_S)]
+    ("exit_code", "action_s", "whole_s"), [(0, 4.0, GRACE_S), (1, 4.0, GRACE_S), (0, 60.0, GRACE_S + MIN_GRACE_S)]
 )
 async def test_a_stop_goes_on_after_the_action_within_the_grace_period(
     exit_code: int, action_s: float, whole_s: float, autojump_clock: MockClock

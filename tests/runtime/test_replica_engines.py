@@ -10,7 +10,7 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.health_check import HealthCheck
 from consensus.model.mounts import ScratchMount
 from consensus.model.side_container import SideContainer
-from consensus.model.task import HOLDER, Task
+from consensus.model.task import NETWORK_HOLDER, Task
 from runtime import labels
 from runtime.agent import Agent
 from runtime.engine.errors import ContainerNotRunning
@@ -50,7 +50,7 @@ async def read_by_sidecar(place: Place, agent: Agent, task: Task) -> str:
     """What the sidecar reads from the main container at localhost, which may not listen yet."""
     with trio.fail_after(120):
         while True:
-            sidecar = agent.container(labels.beside(task.id, "reader"))
+            sidecar = agent.container(labels.side_container_id(task.id, "reader"))
             assert sidecar is not None
             try:
                 result = await place.engine.exec(sidecar.engine_id, ["/bin/sh", "-c", READ], timeout_s=60)
@@ -62,7 +62,7 @@ async def read_by_sidecar(place: Place, agent: Agent, task: Task) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("victim", ["", "reader", HOLDER])
+@pytest.mark.parametrize("victim", ["", "reader", NETWORK_HOLDER])
 async def test_a_sidecar_reaches_the_main_container_after_each_was_killed(place: Place, victim: str) -> None:
     own = labels.own_labels(place.cluster_id, NODE)
     async with running(place) as agent:
@@ -71,14 +71,14 @@ async def test_a_sidecar_reaches_the_main_container_after_each_was_killed(place:
         assert task.status.ip_address == await read_by_sidecar(place, agent, task)
         started = {each.name: each.started_at_s for each in await place.engine.list(own)}
         assert len(started) == 4
-        killed = agent.container(labels.beside(task_id, victim) if victim else task_id)
+        killed = agent.container(labels.side_container_id(task_id, victim) if victim else task_id)
         assert killed is not None
         await place.engine.kill(killed.engine_id)
         await place.until(lambda tasks: not tasks[0].serving or tasks[0].status.restart_count > 0)
         (task,) = await place.until(lambda tasks: all(task.serving for task in tasks))
         assert task.status.ip_address == await read_by_sidecar(place, agent, task)
         restarted = {each.name for each in await place.engine.list(own) if each.started_at_s != started[each.name]}
-        assert len(restarted) == (4 if victim == HOLDER else 1)
+        assert len(restarted) == (4 if victim == NETWORK_HOLDER else 1)
     async with running(place) as agent:
         before = place.cluster.task(task_id)
         assert task.status.ip_address == await read_by_sidecar(place, agent, task)

@@ -41,7 +41,7 @@ from runtime.engine.errors import ImageNotFound, RegistryRefused
 from runtime.engine.image_build import BuildOptions
 from runtime.engine.registry_login import RegistryLogin
 from runtime.images.cleaner import ImageCleaner
-from runtime.registry.paths import image_at
+from runtime.registry.paths import parse_repository_path
 from runtime.registry.source import ClusterSource
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 from tests.api.conftest import Client, World
@@ -94,7 +94,7 @@ class Engine(FakeEngine):
         if host.endswith(":4484"):
             if login != DOOR_LOGIN:
                 raise RegistryRefused("unauthorized")
-            namespace, name = image_at(path)
+            namespace, name = parse_repository_path(path)
             return self.state().find_held_image(pinned(name, digest_in(image)), namespace).digest
         if host == SHOP_LOGIN.place and login != SHOP_LOGIN:
             raise RegistryRefused("unauthorized")
@@ -243,7 +243,7 @@ class Node:
                     image, sources, roots = self.given(engine_id)
                     files = {str(path): path.read_text() for root in roots for path in files_in(root)}
                     text = json.dumps([image, sources, files], sort_keys=True).replace(task.id, "TASK")
-                    seen[task.app, labels.name_beside(container.labels[labels.TASK])] = text
+                    seen[task.app, labels.side_container_name(container.labels[labels.TASK])] = text
         return seen
 
     def assert_apart(self):
@@ -364,7 +364,7 @@ def deploy(name, image="postgres:16", **spec):
 
 @pytest.fixture(autouse=True)
 def _no_pause_between_questions(monkeypatch):
-    monkeypatch.setattr(catch_up, "PAUSE_S", 0.0)
+    monkeypatch.setattr(catch_up, "CHECK_INTERVAL_S", 0.0)
 
 
 @pytest.mark.slow
@@ -463,7 +463,7 @@ async def test_two_tenants_with_the_same_names_on_docker(docker_host, tmp_path):
                 # Before Docker 26, members get a `sub_path` only on nodes that trust them.
                 trust = {"labels": {"hivemind.trusts": "*"}}
                 assert (await node.users["default"].send("PATCH", "/nodes/node-1/labels", trust))[0] == 200
-                await node.keeper.note_pull(replace(built, pulled=True), "shop", private, login=True)
+                await node.keeper.record_pull(replace(built, pulled=True), "shop", private, login=True)
                 for namespace, image in (("shop", private), ("blog", BUSYBOX_IMAGE)):
                     await node.deploy(namespace, image=image, **runs)
                     await run_in(namespace, f"echo {namespace} | tee -a {places}")

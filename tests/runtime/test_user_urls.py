@@ -10,7 +10,7 @@ from ipaddress import ip_address, ip_network
 import httpx2
 import pytest
 
-from runtime.user_urls import UserUrls, may_lead_to, own_addresses
+from runtime.user_urls import UserUrls, is_allowed_address, own_addresses
 from tests.support.addresses import free_port
 
 
@@ -35,7 +35,7 @@ from tests.support.addresses import free_port
 )
 def test_which_addresses_urls_may_lead_to(address: str, allowed: list[str], expected: bool) -> None:
     own = {ip_address("10.0.0.5")}
-    assert may_lead_to(ip_address(address), own, map(ip_network, allowed)) is expected
+    assert is_allowed_address(ip_address(address), own, map(ip_network, allowed)) is expected
 
 
 def test_the_addresses_of_this_machine() -> None:

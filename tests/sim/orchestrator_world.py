@@ -310,7 +310,7 @@ class World:
         self._changed = trio.Event()
         self._proposer = LocalProposer(self.fsm, now_s=self.wall_s)
         self.nodes = {f"n{i}": Machinery(self, i) for i in range(nodes)}
-        self.fsm.on_answer(lambda *_: self._answered())
+        self.fsm.on_outcome(lambda *_: self._answered())
 
     def begun(self, task: Task) -> None:
         """Record the start of an attempt, and whether another attempt of the same slot of its run is still running."""

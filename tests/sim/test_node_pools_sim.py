@@ -21,9 +21,9 @@ from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node_pool import NodePool
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Committed
-from hivemind.cloud.driver import Order
+from hivemind.cloud.driver import InstanceRequest
 from hivemind.cloud.machines import CloudMachines
-from hivemind.cloud.pools.keeper import NodePools
+from hivemind.cloud.pools.keeper import NodePoolController
 from tests.consensus.making import spec
 from tests.sim.orchestrator_world import Machinery, World
 
@@ -64,7 +64,7 @@ class Cloud:
     async def types(self) -> list[InstanceType]:
         return [replace(TYPE, hourly_price=None) if self.price_problem else TYPE]
 
-    async def create(self, order: Order) -> Instance:
+    async def create(self, order: InstanceRequest) -> Instance:
         await trio.sleep(self.world.rng.uniform(0.5, 5))
         if self.world.rng.random() < self.trouble:
             raise CloudRefusal("the quota is exhausted")
@@ -151,7 +151,7 @@ async def begin(world: World, pool: NodePool) -> Cloud:
     async def types(provider: CloudProvider) -> OfferedTypes:
         return OfferedTypes(await cloud.types(), cloud.price_problem)
 
-    pools = NodePools(
+    pools = NodePoolController(
         world.fsm,
         Proposer(),
         world.raft,

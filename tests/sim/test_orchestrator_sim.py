@@ -116,7 +116,7 @@ async def _converge_after_faults(seed: int, level: int) -> None:
     async with trio.open_nursery() as nursery:
         world = World(rng, nursery, nodes=NODES, level=level)
         overfull: list[str] = []
-        world.fsm.on_answer(lambda *_: overfull.extend(world.overfull()))
+        world.fsm.on_outcome(lambda *_: overfull.extend(world.overfull()))
         await world.open()
         trouble = Trouble(times=60, per_s=0.3, changes=0.6, at_once=4, longest_s=40, longest_restart_s=80)
         await trouble.run(world, lambda number: _change(world, number))
@@ -150,7 +150,7 @@ async def test_a_deploy_is_placed_by_one_command_and_spread_evenly(autojump_cloc
 def _watch_moves(world: World) -> list[int]:
     """Records after each entry how many replicas are being moved at the same time."""
     counts: list[int] = []
-    world.fsm.on_answer(lambda *_: counts.append(sum(move.under_way for move in world.fsm.state.moves.values())))
+    world.fsm.on_outcome(lambda *_: counts.append(sum(move.under_way for move in world.fsm.state.moves.values())))
     return counts
 
 

@@ -102,7 +102,7 @@ async def _deploy_under_faults(seed: int, level: int) -> None:
         world = World(rng, nursery, nodes=6, level=level)
         await world.open()
         strategy = rng.choice(STRATEGIES)()
-        least = strategy.least_replicas if isinstance(strategy, ABTesting) else 1
+        least = strategy.min_replicas if isinstance(strategy, ABTesting) else 1
         await world.propose(DeployApp(spec("web", rng.randint(least, 9), cpu=rng.choice([0, 0.2]))))
         await world.propose(DeployApp(spec("other", 5)))
         await world.settle()

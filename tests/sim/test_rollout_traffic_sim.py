@@ -53,7 +53,7 @@ async def begin(nursery, strategy, replicas):
     await world.open()
     await world.propose(DeployApp(AppSpec(name="web", replicas=replicas, image="old", ports=[Port(80)])))
     await world.settle()
-    world.fsm.on_answer(lambda *_: states.append(world.fsm.state))
+    world.fsm.on_outcome(lambda *_: states.append(world.fsm.state))
     outcome = await world.propose(CreateDeployment("web", Change(image="new"), strategy, execute=True))
     return world, outcome.deployment_id, states
 
@@ -83,7 +83,7 @@ async def test_a_rollback_never_raises_a_rejected_share(name, replicas, autojump
     strategy = STRATEGIES[name]
     for entries in itertools.count(1):
         (before, *later), had_completed = await roll_back_after(
-            entries, strategy, max(replicas, getattr(strategy, "least_replicas", 1))
+            entries, strategy, max(replicas, getattr(strategy, "min_replicas", 1))
         )
         assert later[-1] == {"old": 1}
         for shares in later:

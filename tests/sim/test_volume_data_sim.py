@@ -21,9 +21,9 @@ import pytest
 from consensus import commands as c
 from consensus.model.backup import Retention
 from consensus.model.namespace import short
-from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
 from runtime.volumes import cleaner
-from runtime.volumes.backups.names import backup_name, backups_of, expired
+from runtime.volumes.backups.names import backup_name, select_expired, select_volume_backups
 from runtime.volumes.results import VolumeError, VolumeNotHere
 from tests.runtime.volumes.hosts import Host, World, copies_on
 
@@ -122,7 +122,7 @@ class History:
         store[backup_name(name, began_s=self.number, number=1, compression="zstd", sealed=False, line=line)] = self.era[
             name
         ]
-        for old in expired(backups_of(name, store), Retention(count=1), self.number):
+        for old in select_expired(select_volume_backups(name, store), Retention(count=1), self.number):
             del store[old.text]
         assert set(store.values()) == eras
         return True
@@ -222,7 +222,7 @@ class History:
         return True
 
     async def remove_lost(self, _: str) -> bool:
-        lost = [node_id for node_id in sorted(self.world.state.nodes) if is_away(self.world.state, node_id)]
+        lost = [node_id for node_id in sorted(self.world.state.nodes) if is_lost_or_removed(self.world.state, node_id)]
         for node_id in lost:
             self.world.feed.accepted(c.RemoveNode(node_id, force=True))
         return bool(lost)
@@ -262,7 +262,7 @@ class History:
                 await host.clean()
         state = self.world.state
         assert not state.discarded_copies or all(
-            is_away(state, each.node_id) for each in state.discarded_copies.values()
+            is_lost_or_removed(state, each.node_id) for each in state.discarded_copies.values()
         )
         live = {copy.engine_name for copy in state.live_copies.values() if copy.node_id in self.on}
         kept = {copy.engine_name: copy for copy in state.kept_copies.values() if copy.found and copy.node_id in self.on}

@@ -76,5 +76,5 @@ def read_record(file: Path) -> Any:
     return json.loads(lzma.decompress(file.read_bytes()))
 
 
-def read_backup(release: Path) -> snapshot.Image:
+def read_backup(release: Path) -> snapshot.StateSnapshot:
     return snapshot.decode(read_snapshot(release / "backup").state)

@@ -9,5 +9,5 @@ from hivemind.cli.main import main
 from hivemind.watching import app_progress
 
 if __name__ == "__main__":
-    app_progress._PROOF_S = 0.2
+    app_progress._MIN_UPTIME_S = 0.2
     main()

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NoReturn
 
-from runtime.supervision.containment import current_part
+from runtime.supervision.containment import current_component
 
 
 class _Recorder:
@@ -24,11 +24,11 @@ class _Recorder:
 def record_failures() -> Iterator[dict[str, BaseException]]:
     """Yield the errors by unit, of the block and of the tasks that it starts."""
     recorder = _Recorder()
-    token = current_part.set(recorder)
+    token = current_component.set(recorder)
     try:
         yield recorder.errors
     finally:
-        current_part.reset(token)
+        current_component.reset(token)
 
 
 class Poison:

@@ -82,11 +82,11 @@ async def _select_engine(*_: Any, **__: Any) -> FakeEngine:
 
 
 def _shrink_buffers() -> None:
-    consensus.apply.draft.REMEMBERED //= 10  # type: ignore[attr-defined]
-    consensus.apply.draft.REMEMBERED_DEPLOYMENTS //= 10
+    consensus.apply.draft.MAX_AUDIT_RECORDS //= 10  # type: ignore[attr-defined]
+    consensus.apply.draft.MAX_FINISHED_DEPLOYMENTS //= 10
     EventLog.__init__.__kwdefaults__["remembered"] //= 10  # type: ignore[index]
-    api.events.frames.REMEMBERED_BYTES //= 10
-    api.auth.authenticator.MAX_REMEMBERED //= 10
+    api.events.frames.MAX_CACHE_BYTES //= 10
+    api.auth.authenticator.MAX_CACHE_ENTRIES //= 10
     small = partial(RaftConfig, snapshot_after_entries=1000, tail_entries_kept=200, segment_bytes=SEGMENT_BYTES // 10)
     hivemind.node.assembly.RaftConfig = small  # type: ignore[assignment, attr-defined]
 

@@ -15,7 +15,7 @@ import trio
 from hivemind.cli.main import main
 from hivemind.node import failure_reporter
 from runtime.supervision import failures, restarts
-from runtime.supervision.supervisor import Part, Supervisor
+from runtime.supervision.supervisor import Component, Supervisor
 
 _run = Supervisor._run
 _orders: dict[str, trio.Event] = {}
@@ -34,7 +34,7 @@ async def _take_orders() -> None:
             event.set()
 
 
-async def _run_until_told(self: Supervisor, part: Part, started: trio.Event) -> None:
+async def _run_until_told(self: Supervisor, part: Component, started: trio.Event) -> None:
     folder = _find_folder()
     if not _orders:
         folder.mkdir(exist_ok=True)

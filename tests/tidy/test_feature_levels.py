@@ -35,7 +35,7 @@ _FIXED_LEVELS = (
     re.compile(r"level: int = (?!LEVEL\b)[1-9A-Z]"),
     re.compile(r"def level\(\).*\n +return (?!LEVEL\b)"),
 )
-_GETS_CLUSTER = re.compile(r"FoundCluster\(|found_cluster\(|\.restore\(|\.apply\(")
+_GETS_CLUSTER = re.compile(r"FoundCluster\(|init_cluster\(|\.restore\(|\.apply\(")
 
 
 @cache

@@ -10,7 +10,7 @@ from runtime.supervision.problems import DESCRIPTIONS
 from tests.tidy.sources import PACKAGES, read_texts
 
 LOGGED = re.compile(r'log\.(?:warning|error|exception|critical)\(\s*"(\w+)"')
-NOTED = re.compile(r'\bnote_problem\(\s*"(\w+)"')
+NOTED = re.compile(r'\brecord_problem\(\s*"(\w+)"')
 
 
 def test_each_warning_becomes_an_alert_or_has_a_reason_not_to() -> None:
@@ -19,4 +19,4 @@ def test_each_warning_becomes_an_alert_or_has_a_reason_not_to() -> None:
     classified = {event for events in reasons.values() for event in events.split()}
     assert set(NOTED.findall(code)) == DESCRIPTIONS.keys()
     unclassified = sorted(set(LOGGED.findall(code)) - classified - DESCRIPTIONS.keys())
-    assert not unclassified, "call `note_problem` for these, or add them to a list in logged_problems.toml"
+    assert not unclassified, "call `record_problem` for these, or add them to a list in logged_problems.toml"

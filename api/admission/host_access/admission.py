@@ -21,10 +21,10 @@ from api.admission.host_access.programs import (
     authorise_control,
     authorise_engine,
     authorise_program,
-    listed,
+    format_paths,
 )
 from api.admission.host_access.quota import refuse_replica_volumes
-from api.admission.host_access.values import Scene
+from api.admission.host_access.values import CheckContext
 from api.http.errors import Conflict, PermissionDenied, translate_refusal
 from consensus import commands
 from consensus.apply import naming
@@ -41,7 +41,7 @@ from consensus.model.strategy import Strategy
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal
-from consensus.queries.delegates import has_power
+from consensus.queries.delegates import has_node_privileges
 from consensus.queries.domains import get_domain_ports, has_domains
 from consensus.queries.endings import count_replicas_at_start, is_stopped
 from consensus.queries.namespaces import list_touched, map_namespaces
@@ -62,17 +62,17 @@ def admit(state: State, author: Author, command: commands.AnyCommand) -> None:
         return
     check = CHECKS.get(type(command))
     # Skip other namespaces: the cluster rejects commands for them, and an error here would reveal their contents.
-    if check is not None and _is_within_reach(state, author, command):
+    if check is not None and _is_in_author_scope(state, author, command):
         check(state, author, command)
 
 
-def _is_within_reach(state: State, author: Author, command: commands.AnyCommand) -> bool:
+def _is_in_author_scope(state: State, author: Author, command: commands.AnyCommand) -> bool:
     if author.reach.everywhere or all(map(author.reach.holds, list_touched(state, command))):
         return True
     # An unqualified name is also the key of a row in `default`, so resolve the names first, as the cluster will.
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("admission", 1))
     draft.reach = author.reach.namespaces
-    named = naming.resolved(draft, command)
+    named = naming.resolve_names(draft, command)
     if isinstance(named, Refusal):
         raise translate_refusal(named)
     return all(map(author.reach.holds, list_touched(state, named)))
@@ -86,7 +86,7 @@ def authorise_values(
     hard = tenant if tenant is not None and tenant.isolation_level == "hard" else None
     if author.may_change_nodes and hard is None:
         return
-    scene = Scene(state, namespace, author.reach)
+    scene = CheckContext(state, namespace, author.reach)
     added = list(find_restricted(value, scene, prefix))
     if added and before is not None:
         present = {finding.key for finding in find_restricted(before, scene, prefix)}
@@ -95,7 +95,7 @@ def authorise_values(
         raise PermissionDenied(_explain(added, author.lacked_permission))
     if hard is not None and (paths := {each.path for each in added if each.is_power} - _refused_by_cluster(value)):
         raise Conflict(
-            f"{listed(sorted(paths))}: namespace {namespace!r} is in tenant {hard.id!r}, whose isolation_level hard"
+            f"{format_paths(sorted(paths))}: namespace {namespace!r} is in tenant {hard.id!r}, whose isolation_level hard"
             " does not allow access to nodes"
         )
 
@@ -115,9 +115,9 @@ def _explain(findings: Iterable[Finding], permission: str) -> str:
     for finding in findings:
         by_reason.setdefault(finding.reason, []).append(finding.path)
     return "; ".join(
-        f"{listed(paths)}: {reason}, so this needs permission {permission}"
+        f"{format_paths(paths)}: {reason}, so this needs permission {permission}"
         if reason
-        else f"{listed(paths)}: containers with access to their node need permission {permission}"
+        else f"{format_paths(paths)}: containers with access to their node need permission {permission}"
         for reason, paths in list(by_reason.items())[:3]
     )
 
@@ -143,29 +143,29 @@ def authorise_spec(
 # -- apps and jobs
 
 
-def _create(state: State, author: Author, command: commands.DeployApp | commands.CreateJob) -> None:
+def _check_create(state: State, author: Author, command: commands.DeployApp | commands.CreateJob) -> None:
     authorise_spec(state, author, command.spec, None)
     if isinstance(command, commands.DeployApp):
         refuse_replica_volumes(state, command.spec)
 
 
-def _scale(state: State, author: Author, command: commands.ScaleApp) -> None:
+def _check_scale(state: State, author: Author, command: commands.ScaleApp) -> None:
     if (app := state.apps.get(command.name)) is not None:
         refuse_replica_volumes(state, replace(app.spec, replicas=command.replicas))
 
 
-def _start(state: State, author: Author, command: commands.StartApp) -> None:
+def _check_start(state: State, author: Author, command: commands.StartApp) -> None:
     if (app := state.apps.get(command.name)) is not None and is_stopped(state, app) and not app.spec.is_global:
         replicas = count_replicas_at_start(state, app) or command.replicas
         refuse_replica_volumes(state, replace(app.spec, replicas=replicas))
 
 
-def _update_job(state: State, author: Author, command: commands.UpdateJob) -> None:
+def _check_job_update(state: State, author: Author, command: commands.UpdateJob) -> None:
     job = state.jobs.get(command.spec.name)
     authorise_spec(state, author, command.spec, None if job is None else job.spec)
 
 
-def _change_app(state: State, author: Author, name: str, change: Change, strategy: Strategy | None) -> None:
+def _check_app_change(state: State, author: Author, name: str, change: Change, strategy: Strategy | None) -> None:
     app = state.apps.get(name)
     if app is None:
         if change.spec is not None:
@@ -187,18 +187,18 @@ def _change_app(state: State, author: Author, name: str, change: Change, strateg
 
 
 def _create_deployment(state: State, author: Author, command: commands.CreateDeployment) -> None:
-    _change_app(state, author, command.app, command.change, command.strategy)
+    _check_app_change(state, author, command.app, command.change, command.strategy)
 
 
 def _upgrade_database(state: State, author: Author, command: commands.BeginMajorUpgrade) -> None:
-    _change_app(state, author, command.app, Change(**image_fields(command.to)), None)
+    _check_app_change(state, author, command.app, Change(**image_fields(command.to)), None)
 
 
-def _execute(state: State, author: Author, command: commands.ExecuteDeployment) -> None:
+def _check_deployment_start(state: State, author: Author, command: commands.ExecuteDeployment) -> None:
     """Authorize the start of a deployment. The app may have gained node access since the deployment was created."""
     deployment = state.deployments.get(command.deployment_id)
     if deployment is not None and deployment.status is DeploymentStatus.PENDING:
-        _change_app(state, author, deployment.app, deployment.change, deployment.strategy)
+        _check_app_change(state, author, deployment.app, deployment.change, deployment.strategy)
         _refuse_gained_power(state, deployment)
 
 
@@ -208,18 +208,18 @@ def _refuse_gained_power(state: State, deployment: Deployment) -> None:
     Deployments do not record their authors, so this also rejects an admin's own.
     """
     app = state.apps.get(deployment.app)
-    if app is None or not has_power(state, app.spec):
+    if app is None or not has_node_privileges(state, app.spec):
         return
     earlier = [entry.revision for entry in app.history if entry.created_at_s <= deployment.created_at_s]
     then = state.specs.get((app.name, max(earlier, default=0)))
-    if then is None or not has_power(state, then):
+    if then is None or not has_node_privileges(state, then):
         raise Conflict(
             f"{short(app.name)!r} may have had no access to its node when this deployment was created, so other users"
             " may have written it: create it again if you trust it"
         )
 
 
-def _roll_back(state: State, author: Author, command: commands.RollbackDeployment) -> None:
+def _check_rollback(state: State, author: Author, command: commands.RollbackDeployment) -> None:
     deployment = state.deployments.get(command.deployment_id)
     if deployment is None or deployment.status is not DeploymentStatus.COMPLETED:
         return
@@ -327,7 +327,7 @@ def _write_service(state: State, author: Author, command: commands.CreateService
     # Health checks run commands in the apps' containers, and ports publish whatever listens in them.
     changed = [name for name in ("health_check", "ports") if getattr(change, name) not in (None, getattr(known, name))]
     for name in sorted(state.apps_by_service.get(known.name, ())) if changed else ():
-        authorise_control(state, author, state.apps[name].spec, listed(changed))
+        authorise_control(state, author, state.apps[name].spec, format_paths(changed))
         if "health_check" in changed and change.health_check and change.health_check.command:
             authorise_indirect_change(state, author, state.apps[name].spec, "health_check")
 
@@ -337,15 +337,15 @@ def _allow_record(state: State, author: Author, command: commands.AnyCommand) ->
 
 
 CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = {
-    commands.DeployApp: _create,
-    commands.CreateJob: _create,
-    commands.UpdateJob: _update_job,
-    commands.ScaleApp: _scale,
-    commands.StartApp: _start,
+    commands.DeployApp: _check_create,
+    commands.CreateJob: _check_create,
+    commands.UpdateJob: _check_job_update,
+    commands.ScaleApp: _check_scale,
+    commands.StartApp: _check_start,
     commands.CreateDeployment: _create_deployment,
     commands.BeginMajorUpgrade: _upgrade_database,
-    commands.ExecuteDeployment: _execute,
-    commands.RollbackDeployment: _roll_back,
+    commands.ExecuteDeployment: _check_deployment_start,
+    commands.RollbackDeployment: _check_rollback,
     commands.CreateSecret: data.check_creation,
     commands.UpdateSecret: data.check_secret_update,
     commands.DeleteSecret: data.check_deletion,

@@ -18,11 +18,11 @@ from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.versions import Versioned
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
-from consensus.queries.delegates import has_power
+from consensus.queries.delegates import has_node_privileges
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.stack_drift import list_members
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -47,7 +47,7 @@ def check_secret_update(state: State, author: Author, command: commands.UpdateSe
         _authorise_record(state, author, row, "labels")
     if command.host not in (None, row.host):
         # The next pull would send the stored password to the new host, so this requires read access.
-        author.identity.authorise_in(Need(Access.VIEW, "secrets:read"), row.namespace)
+        author.identity.authorise_in(RequiredPermission(Access.VIEW, "secrets:read"), row.namespace)
 
 
 def check_config_file_update(state: State, author: Author, command: commands.UpdateConfigFile) -> None:
@@ -110,7 +110,7 @@ def _list_possible_specs(state: State, table: str, key: str, namespace: str) -> 
     for owner, revision in state.find(lookups.SPECS_BY_DATA, (table, key)):
         app = state.apps.get(owner)
         # Once an app has given up its node access, its old revisions no longer restrict writes to its data.
-        if app is not None and (app.rollout or has_power(state, app.spec)):
+        if app is not None and (app.rollout or has_node_privileges(state, app.spec)):
             yield state.specs[owner, revision]
     checkpoint, deploy = state.last_deploys.get(namespace), find_open_deploy(state, namespace)
     for objects in (*([checkpoint.before] if checkpoint else []), *([deploy.objects] if deploy else [])):
@@ -120,7 +120,7 @@ def _list_possible_specs(state: State, table: str, key: str, namespace: str) -> 
 
 def _authorise_cluster_readers(state: State, author: Author, row: Versioned, field: str) -> None:
     for reader, resource in data_uses.list_cluster_readers(state, _name_table(row), row.namespace, short(row.name)):
-        need = Need(Access.ADMIN, f"{resource}:update")
+        need = RequiredPermission(Access.ADMIN, f"{resource}:update")
         if author.identity.reach(need).nowhere:
             raise PermissionDenied(
                 f"{field}: {reader} uses {'secret' if isinstance(row, Secret) else 'config file'} {short(row.name)!r},"

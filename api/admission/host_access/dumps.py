@@ -5,11 +5,11 @@ from __future__ import annotations
 from api.admission.host_access.programs import Author, authorise_entry, authorise_power
 from api.auth.identity import Identity
 from consensus.model.backup import BackupSpec, DumpApproval
-from consensus.queries.dumps import list_powers, list_replicas, map_apps
-from consensus.rights.access import Access, Need
+from consensus.queries.dumps import list_node_privileges, list_replicas, map_apps
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 
-_EXEC = Need(Access.OPERATE, "containers:exec")
+_EXEC = RequiredPermission(Access.OPERATE, "containers:exec")
 
 
 def authorise_commands(state: State, identity: Identity, volume: str, app: str | None) -> None:
@@ -42,5 +42,5 @@ def approve_dump(state: State, author: Author, spec: BackupSpec, before: BackupS
         powers, confined = earlier.powers, confined or earlier.confined
     else:
         app = map_apps(state, spec.volume).get(spec.dump.app or "")
-        powers = [] if app is None else sorted(list_powers(state, app.spec))
+        powers = [] if app is None else sorted(list_node_privileges(state, app.spec))
     return DumpApproval(powers=powers if author.may_change_nodes else [], confined=confined)

@@ -13,7 +13,7 @@ from typing import Any
 from msgspec import Struct
 
 from api.admission.host_access import values
-from api.admission.host_access.values import Objections, Scene
+from api.admission.host_access.values import CheckContext, Violations
 from consensus.model.app_spec import AppSpec, Port, VirtualPort, VirtualService
 from consensus.model.autoscale import Autoscale
 from consensus.model.backup import BackupSpec, DirectoryTarget, Dump, DumpApproval, Retention, S3Target
@@ -48,7 +48,7 @@ from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import Toleration
 from runtime.engine.image_build import BuildOptions
 
-Check = Callable[[Any, Any, Scene], Objections]
+Check = Callable[[Any, Any, CheckContext], Violations]
 
 
 class Rule(Struct, frozen=True):
@@ -67,196 +67,225 @@ class Rule(Struct, frozen=True):
     program: bool = True
 
 
-FREE = Rule(program=False)
+UNRESTRICTED = Rule(program=False)
 """Rule for values that do not reach the node, or reach it only as a number or a time."""
 CONFINED = Rule()
 """Rule for values that act only inside the containers, or that the node confines where it uses them."""
 
 
-def _all(rule: Rule, names: str) -> dict[str, Rule]:
+def _assign_rule(rule: Rule, names: str) -> dict[str, Rule]:
     return dict.fromkeys(names.split(), rule)
 
 
 _CONTAINER = {
-    **_all(Rule(power=values.any_value), "privileged devices gpus binds"),
-    "gpu_vendor": FREE,
-    "cap_add": Rule(power=values.capabilities),
+    **_assign_rule(Rule(power=values.any_value), "privileged devices gpus binds"),
+    "gpu_vendor": UNRESTRICTED,
+    "cap_add": Rule(power=values.check_capabilities),
     "security_opt": Rule(power=values.security_options, reserved=values.new_privileges),
-    "ulimits": Rule(reserved=values.ulimits),
+    "ulimits": Rule(reserved=values.check_ulimits),
     "oom_score_adj": Rule(reserved=values.oom_score),
     # Nodes check with the registry before they use an image that another namespace has pulled.
-    **_all(CONFINED, "image image_digest pull_policy"),
-    **_all(CONFINED, "entrypoint command args env env_fields working_dir user group_add read_only cap_drop"),
-    **_all(CONFINED, "stdin_open init stop_signal volumes scratch anonymous_volumes secrets configs data_directories"),
+    **_assign_rule(CONFINED, "image image_digest pull_policy"),
+    **_assign_rule(CONFINED, "entrypoint command args env env_fields working_dir user group_add read_only cap_drop"),
+    **_assign_rule(
+        CONFINED, "stdin_open init stop_signal volumes scratch anonymous_volumes secrets configs data_directories"
+    ),
     # Probes have no host: they go to the replica's own address.
-    **_all(CONFINED, "startup_check readiness_check post_start pre_stop"),
+    **_assign_rule(CONFINED, "startup_check readiness_check post_start pre_stop"),
     # The node's reserve bounds the resources, and the node chooses the log driver.
-    **_all(FREE, "resources pids_limit shm_size memswap_limit cpuset logging image_architectures"),
+    **_assign_rule(UNRESTRICTED, "resources pids_limit shm_size memswap_limit cpuset logging image_architectures"),
 }
 _WORKLOAD = {
     **_CONTAINER,
-    **_all(Rule(power=values.host_mode), "network_mode pid ipc"),
-    "networks": Rule(reserved=values.networks),
-    "labels": Rule(reserved=values.labels, program=False),
+    **_assign_rule(Rule(power=values.host_mode), "network_mode pid ipc"),
+    "networks": Rule(reserved=values.check_networks),
+    "labels": Rule(reserved=values.check_labels, program=False),
     # Validation allows only the kernel parameters of the replica's own Linux namespaces.
     "sysctls": CONFINED,
-    **_all(CONFINED, "hostname extra_hosts dns dns_search dns_opt internal fs_group init_containers sidecars"),
-    **_all(CONFINED, "resolve_image node_affinity tolerations service_links"),
-    **_all(FREE, "name namespace spread service_affinity priority_class stop_grace_period keep_lost"),
+    **_assign_rule(CONFINED, "hostname extra_hosts dns dns_search dns_opt internal fs_group init_containers sidecars"),
+    **_assign_rule(CONFINED, "resolve_image node_affinity tolerations service_links"),
+    **_assign_rule(UNRESTRICTED, "name namespace spread service_affinity priority_class stop_grace_period keep_lost"),
 }
-_STRATEGY = {"hooks": CONFINED, **_all(FREE, "min_healthy progress_deadline max_failure_ratio on_failure")}
-_IMAGE = {**_all(CONFINED, "image image_digest"), "image_architectures": FREE}
+_STRATEGY = {
+    "hooks": CONFINED,
+    **_assign_rule(UNRESTRICTED, "min_healthy progress_deadline max_failure_ratio on_failure"),
+}
+_IMAGE = {**_assign_rule(CONFINED, "image image_digest"), "image_architectures": UNRESTRICTED}
 
 RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     # -- apps and jobs
     AppSpec: {
         **_WORKLOAD,
         "ports": Rule(reserved=values.host_ports),
-        **_all(CONFINED, "mode health_check service aliases virtual_services routes update_strategy image_updates"),
-        **_all(FREE, "replicas restart drain_timeout depends_on min_available reschedule_after rebalance autoscale"),
-        **_all(FREE, "stable_names image_volumes endpoint_mode without_copy"),
+        **_assign_rule(
+            CONFINED, "mode health_check service aliases virtual_services routes update_strategy image_updates"
+        ),
+        **_assign_rule(
+            UNRESTRICTED, "replicas restart drain_timeout depends_on min_available reschedule_after rebalance autoscale"
+        ),
+        **_assign_rule(UNRESTRICTED, "stable_names image_volumes endpoint_mode without_copy"),
         "database": CONFINED,
     },
     JobSpec: {
         **_WORKLOAD,
-        **_all(FREE, "kind schedule time_zone concurrency_policy starting_deadline suspended completions parallelism"),
-        **_all(FREE, "backoff_limit retry_delay timeout history depends_on"),
+        **_assign_rule(
+            UNRESTRICTED,
+            "kind schedule time_zone concurrency_policy starting_deadline suspended completions parallelism",
+        ),
+        **_assign_rule(UNRESTRICTED, "backoff_limit retry_delay timeout history depends_on"),
     },
-    VirtualService: _all(CONFINED, "name ports headless includes_unready"),
-    ImageUpdates: _all(FREE, "mode interval"),
-    VirtualPort: _all(CONFINED, "port protocol name"),
+    VirtualService: _assign_rule(CONFINED, "name ports headless includes_unready"),
+    ImageUpdates: _assign_rule(UNRESTRICTED, "mode interval"),
+    VirtualPort: _assign_rule(CONFINED, "port protocol name"),
     SideContainer: {**_CONTAINER, "name": CONFINED, "health_check": CONFINED},
     VolumeMount: {
         "name": Rule(power=values.bound_volume),
         "sub_path": Rule(reserved=values.host_sub_path),
-        **_all(CONFINED, "mount_path read_only per_replica no_copy"),
-        **_all(FREE, "shared policy"),
+        **_assign_rule(CONFINED, "mount_path read_only per_replica no_copy"),
+        **_assign_rule(UNRESTRICTED, "shared policy"),
     },
-    PolicyRequest: _all(FREE, "copies pooled max_loss failover sync_interval"),
-    BindMount: {**_all(CONFINED, "host_path mount_path read_only"), "shared": FREE},
-    ScratchMount: {**_all(CONFINED, "mount_path name"), **_all(FREE, "memory size executable mode uid gid")},
-    DataDirectory: _all(CONFINED, "mount_path empty"),
+    PolicyRequest: _assign_rule(UNRESTRICTED, "copies pooled max_loss failover sync_interval"),
+    BindMount: {**_assign_rule(CONFINED, "host_path mount_path read_only"), "shared": UNRESTRICTED},
+    ScratchMount: {
+        **_assign_rule(CONFINED, "mount_path name"),
+        **_assign_rule(UNRESTRICTED, "memory size executable mode uid gid"),
+    },
+    DataDirectory: _assign_rule(CONFINED, "mount_path empty"),
     DataMount: {
-        **_all(CONFINED, "name version target env mode uid gid on_change signal writable"),
-        **_all(FREE, "pinned skipped"),
+        **_assign_rule(CONFINED, "name version target env mode uid gid on_change signal writable"),
+        **_assign_rule(UNRESTRICTED, "pinned skipped"),
     },
-    Port: _all(CONFINED, "container_port host_port protocol name service service_port host_address mode"),
-    HttpRoute: _all(
+    Port: _assign_rule(CONFINED, "container_port host_port protocol name service service_port host_address mode"),
+    HttpRoute: _assign_rule(
         CONFINED,
         "domain path exact port scheme tls keep_http strip_path redirect basic_auth allow_from timeout max_body sticky"
         " login compress hsts probe strip_prefix durable_responses hold_timeout headers cors rate_limit redirects"
         " rewrites",
     ),
-    RouteHeaders: _all(CONFINED, "request response user"),
-    Cors: _all(CONFINED, "origins methods headers expose_headers credentials max_age anonymous_preflight"),
-    RateLimit: _all(CONFINED, "requests period burst"),
-    PatternRedirect: _all(CONFINED, "pattern to status"),
-    PathRewrite: _all(CONFINED, "pattern to"),
-    RouteLogin: _all(CONFINED, "groups forward"),
-    ForwardAuth: _all(CONFINED, "url style method request_headers response_headers cookies signin keep_location"),
-    Redirect: _all(CONFINED, "to status keep_path"),
+    RouteHeaders: _assign_rule(CONFINED, "request response user"),
+    Cors: _assign_rule(CONFINED, "origins methods headers expose_headers credentials max_age anonymous_preflight"),
+    RateLimit: _assign_rule(CONFINED, "requests period burst"),
+    PatternRedirect: _assign_rule(CONFINED, "pattern to status"),
+    PathRewrite: _assign_rule(CONFINED, "pattern to"),
+    RouteLogin: _assign_rule(CONFINED, "groups forward"),
+    ForwardAuth: _assign_rule(
+        CONFINED, "url style method request_headers response_headers cookies signin keep_location"
+    ),
+    Redirect: _assign_rule(CONFINED, "to status keep_path"),
     HealthCheck: {
-        **_all(CONFINED, "command http tcp grpc"),
-        **_all(FREE, "disable interval timeout retries start_period"),
+        **_assign_rule(CONFINED, "command http tcp grpc"),
+        **_assign_rule(UNRESTRICTED, "disable interval timeout retries start_period"),
     },
-    LifecycleAction: {**_all(CONFINED, "command http"), "timeout": FREE},
-    HttpProbe: {**_all(CONFINED, "path port scheme headers"), "status": FREE},
+    LifecycleAction: {**_assign_rule(CONFINED, "command http"), "timeout": UNRESTRICTED},
+    HttpProbe: {**_assign_rule(CONFINED, "path port scheme headers"), "status": UNRESTRICTED},
     TcpProbe: {"port": CONFINED},
-    GrpcProbe: _all(CONFINED, "port service"),
-    Ulimit: _all(CONFINED, "soft hard"),
-    Toleration: _all(CONFINED, "key operator value effect"),
-    Resources: _all(FREE, "cpu memory cpu_limit memory_limit"),
-    LogRotation: _all(FREE, "max_size max_files"),
-    RestartPolicy: _all(FREE, "policy max_attempts window backoff max_backoff"),
-    Dependency: _all(FREE, "app condition restart"),
-    Autoscale: _all(FREE, "min max cpu_target tolerance up_window down_window"),
-    KeptRuns: _all(FREE, "succeeded failed"),
+    GrpcProbe: _assign_rule(CONFINED, "port service"),
+    Ulimit: _assign_rule(CONFINED, "soft hard"),
+    Toleration: _assign_rule(CONFINED, "key operator value effect"),
+    Resources: _assign_rule(UNRESTRICTED, "cpu memory cpu_limit memory_limit"),
+    LogRotation: _assign_rule(UNRESTRICTED, "max_size max_files"),
+    RestartPolicy: _assign_rule(UNRESTRICTED, "policy max_attempts window backoff max_backoff"),
+    Dependency: _assign_rule(UNRESTRICTED, "app condition restart"),
+    Autoscale: _assign_rule(UNRESTRICTED, "min max cpu_target tolerance up_window down_window"),
+    KeptRuns: _assign_rule(UNRESTRICTED, "succeeded failed"),
     # -- deployments
     Simple: _STRATEGY,
-    RollingUpdate: {**_STRATEGY, **_all(FREE, "max_unavailable max_surge order batch_delay monitor")},
-    BlueGreen: {**_STRATEGY, **_all(FREE, "verification_timeout keep_old promotion")},
-    Canary: {**_STRATEGY, **_all(FREE, "percentage steps interval promotion")},
-    ABTesting: {**_STRATEGY, "variants": CONFINED, **_all(FREE, "duration winner")},
-    Variant: {**_IMAGE, **_all(FREE, "percentage name")},
-    Hooks: _all(CONFINED, "pre post rollback"),
-    Hook: {**_IMAGE, **_all(CONFINED, "command env"), **_all(FREE, "timeout retries")},
+    RollingUpdate: {**_STRATEGY, **_assign_rule(UNRESTRICTED, "max_unavailable max_surge order batch_delay monitor")},
+    BlueGreen: {**_STRATEGY, **_assign_rule(UNRESTRICTED, "verification_timeout keep_old promotion")},
+    Canary: {**_STRATEGY, **_assign_rule(UNRESTRICTED, "percentage steps interval promotion")},
+    ABTesting: {**_STRATEGY, "variants": CONFINED, **_assign_rule(UNRESTRICTED, "duration winner")},
+    Variant: {**_IMAGE, **_assign_rule(UNRESTRICTED, "percentage name")},
+    Hooks: _assign_rule(CONFINED, "pre post rollback"),
+    Hook: {**_IMAGE, **_assign_rule(CONFINED, "command env"), **_assign_rule(UNRESTRICTED, "timeout retries")},
     # -- volumes and their backups
     Volume: {
         "type": Rule(power=values.volume_type),
-        "filesystem": Rule(power=values.filesystem),
+        "filesystem": Rule(power=values.check_filesystem),
         "mount_options": Rule(power=values.mount_options),
-        "server": Rule(power=values.server),
-        "path": Rule(reserved=values.exported_path),
+        "server": Rule(power=values.check_server),
+        "path": Rule(reserved=values.check_exported_path),
         # The driver is always Docker's `local`, and the labels stay in the cluster.
-        **_all(FREE, "name namespace size labels created_at_s node_id without_quota cloned_from snapshot"),
-        **_all(FREE, "restored_line"),
+        **_assign_rule(
+            UNRESTRICTED, "name namespace size labels created_at_s node_id without_quota cloned_from snapshot"
+        ),
+        **_assign_rule(UNRESTRICTED, "restored_line"),
         "access": CONFINED,
     },
     # The API sets both. The encrypted options differ from `mount_options` only in passwords, which contain no commas.
-    ServerAccess: _all(CONFINED, "options_sealed guarded"),
+    ServerAccess: _assign_rule(CONFINED, "options_sealed guarded"),
     BackupSpec: {
-        **_all(CONFINED, "target dump approval"),
-        **_all(FREE, "name volume schedule time_zone compression keep suspended timeout passphrase_sealed"),
-        **_all(FREE, "verify_schedule incremental"),
+        **_assign_rule(CONFINED, "target dump approval"),
+        **_assign_rule(
+            UNRESTRICTED, "name volume schedule time_zone compression keep suspended timeout passphrase_sealed"
+        ),
+        **_assign_rule(UNRESTRICTED, "verify_schedule incremental"),
     },
     # Only a user who may run commands in the app can configure a dump, and the API sets its approval; see dumps.py.
-    Dump: _all(CONFINED, "app preset command restore_command"),
-    DumpApproval: _all(CONFINED, "powers confined"),
+    Dump: _assign_rule(CONFINED, "app preset command restore_command"),
+    DumpApproval: _assign_rule(CONFINED, "powers confined"),
     DirectoryTarget: {"path": Rule(reserved=values.node_directory)},
     S3Target: {
         "bucket": Rule(reserved=values.s3_credentials),
         "endpoint": Rule(reserved=values.s3_endpoint),
-        **_all(CONFINED, "prefix region addressing_style access_key_id secret_key_sealed guarded"),
+        **_assign_rule(CONFINED, "prefix region addressing_style access_key_id secret_key_sealed guarded"),
     },
-    Retention: _all(FREE, "count age"),
+    Retention: _assign_rule(UNRESTRICTED, "count age"),
     # -- services
     ServiceChange: {
         "ports": Rule(reserved=values.host_ports),
-        **_all(CONFINED, "endpoints health_check"),
-        **_all(FREE, "load_balancing_strategy session_affinity session_timeout prefer proxy_protocol weights"),
+        **_assign_rule(CONFINED, "endpoints health_check"),
+        **_assign_rule(
+            UNRESTRICTED, "load_balancing_strategy session_affinity session_timeout prefer proxy_protocol weights"
+        ),
     },
-    ServicePort: _all(CONFINED, "port target_port host_port protocol mode"),
-    GivenEndpoint: {"ip_address": Rule(reserved=values.endpoint_address), "port": CONFINED, "weight": FREE},
+    ServicePort: _assign_rule(CONFINED, "port target_port host_port protocol mode"),
+    GivenEndpoint: {"ip_address": Rule(reserved=values.endpoint_address), "port": CONFINED, "weight": UNRESTRICTED},
     ServiceCheck: {
-        **_all(CONFINED, "protocol path port command"),
-        **_all(FREE, "interval timeout healthy_threshold unhealthy_threshold"),
+        **_assign_rule(CONFINED, "protocol path port command"),
+        **_assign_rule(UNRESTRICTED, "interval timeout healthy_threshold unhealthy_threshold"),
     },
     # -- builds and pipelines
     BuildOptions: {
         "network": Rule(power=values.host_mode),
         # The building node checks the images that these refer to (runtime/builds).
-        **_all(CONFINED, "dockerfile args cache_from"),
-        **_all(CONFINED, "target labels platform platforms extra_hosts contexts has_credentials"),
-        **_all(FREE, "no_cache no_cache_filter pull shm_size"),
-        "ulimits": Rule(reserved=values.ulimits),
+        **_assign_rule(CONFINED, "dockerfile args cache_from"),
+        **_assign_rule(CONFINED, "target labels platform platforms extra_hosts contexts has_credentials"),
+        **_assign_rule(UNRESTRICTED, "no_cache no_cache_filter pull shm_size"),
+        "ulimits": Rule(reserved=values.check_ulimits),
     },
     PipelineSpec: {
         # Nodes reject URLs that resolve to themselves (runtime/user_urls.py). Git is limited to HTTPS or SSH, and to
         # validated refs.
-        **_all(CONFINED, "repository_url branch webhook_url status_config"),
-        **_all(CONFINED, "repository_secret webhook_secret build_config test_config steps cache_config"),
-        **_all(CONFINED, "deployment_config stack_config"),
-        **_all(FREE, "poll_interval trigger_config run_config"),
+        **_assign_rule(CONFINED, "repository_url branch webhook_url status_config"),
+        **_assign_rule(CONFINED, "repository_secret webhook_secret build_config test_config steps cache_config"),
+        **_assign_rule(CONFINED, "deployment_config stack_config"),
+        **_assign_rule(UNRESTRICTED, "poll_interval trigger_config run_config"),
     },
-    PipelineBuild: _all(CONFINED, "build_command docker_image build_args dockerfile submodules lfs host_key"),
-    PipelineTests: {**_all(CONFINED, "test_command reports_path"), "timeout_seconds": FREE},
-    PipelineStep: {**_all(CONFINED, "image command env secrets reports_path"), **_all(FREE, "name timeout")},
-    StepSecret: _all(CONFINED, "name env target"),
-    PipelineCache: {"paths": CONFINED, "size": FREE},
-    PipelineDeployment: {**_all(CONFINED, "strategy app"), **_all(FREE, "environment replicas")},
+    PipelineBuild: _assign_rule(CONFINED, "build_command docker_image build_args dockerfile submodules lfs host_key"),
+    PipelineTests: {**_assign_rule(CONFINED, "test_command reports_path"), "timeout_seconds": UNRESTRICTED},
+    PipelineStep: {
+        **_assign_rule(CONFINED, "image command env secrets reports_path"),
+        **_assign_rule(UNRESTRICTED, "name timeout"),
+    },
+    StepSecret: _assign_rule(CONFINED, "name env target"),
+    PipelineCache: {"paths": CONFINED, "size": UNRESTRICTED},
+    PipelineDeployment: {
+        **_assign_rule(CONFINED, "strategy app"),
+        **_assign_rule(UNRESTRICTED, "environment replicas"),
+    },
     # The deploy itself is a request by the pipeline's owner, and is checked like any other.
     PipelineStack: {
-        **_all(CONFINED, "path files profiles format variables variables_secret secret_variables previews"),
-        "poll_until_webhook": FREE,
+        **_assign_rule(CONFINED, "path files profiles format variables variables_secret secret_variables previews"),
+        "poll_until_webhook": UNRESTRICTED,
     },
     PreviewSettings: {
-        **_all(CONFINED, "domain app forks isolated files profiles variables variables_secret"),
-        **_all(FREE, "limit lifetime quotas"),
+        **_assign_rule(CONFINED, "domain app forks isolated files profiles variables variables_secret"),
+        **_assign_rule(UNRESTRICTED, "limit lifetime quotas"),
     },
-    Quotas: _all(FREE, "cpu_limit memory_limit storage_limit max_containers max_services"),
-    PipelineTriggers: _all(FREE, "paths tags schedule time_zone"),
-    PipelineRuns: _all(FREE, "timeout history"),
-    CommitStatus: _all(CONFINED, "type secret api_url"),
+    Quotas: _assign_rule(UNRESTRICTED, "cpu_limit memory_limit storage_limit max_containers max_services"),
+    PipelineTriggers: _assign_rule(UNRESTRICTED, "paths tags schedule time_zone"),
+    PipelineRuns: _assign_rule(UNRESTRICTED, "timeout history"),
+    CommitStatus: _assign_rule(CONFINED, "type secret api_url"),
 }
 _INDEX = re.compile(r"\[[0-9]+\]")
 
@@ -281,7 +310,7 @@ class Finding(Struct, frozen=True):
         return _INDEX.sub("", self.path), repr(self.item)
 
 
-def find_restricted(value: Struct, scene: Scene, prefix: str = "") -> Iterator[Finding]:
+def find_restricted(value: Struct, scene: CheckContext, prefix: str = "") -> Iterator[Finding]:
     """Yield the restricted values in `value`, which must be valid.
 
     Raises KeyError for a struct or field without a rule.

@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.admission.host_access.fields import describe_program, find_restricted
-from api.admission.host_access.values import Scene
+from api.admission.host_access.values import CheckContext
 from api.auth.identity import Identity
 from api.http.errors import PermissionDenied
 from consensus.apply.naming import as_written
@@ -20,18 +20,18 @@ from consensus.log.features import CONFINED_WORKLOADS
 from consensus.model.app_spec import AppSpec
 from consensus.model.engine_support import PROCESS, process_lacks
 from consensus.model.host_access import DELEGATED_LABEL, TRUST_LABEL, is_delegated, is_open_to_roles
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.ownership import AuthorRights
 from consensus.model.strategy import Strategy
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
-from consensus.rights.access import CHANGE_NODES, SEE_ENV
-from consensus.rights.reach import EVERYWHERE, Reach
+from consensus.rights.access import CHANGE_NODES, VIEW_ENV
+from consensus.rights.reach import EVERYWHERE, NamespaceScope
 from consensus.store.state import State
 
 PERMISSION = f"{CHANGE_NODES.permission}, which role {CHANGE_NODES.access.role} has"
-_SHOWN = 5
+_MAX_LISTED = 5
 
 
 class Author(Struct, frozen=True):
@@ -43,7 +43,7 @@ class Author(Struct, frozen=True):
     """
 
     identity: Identity
-    reach: Reach
+    reach: NamespaceScope
     writes_record: bool = False
 
     @property
@@ -57,7 +57,7 @@ class Author(Struct, frozen=True):
     def rights(self) -> AuthorRights:
         if self.may_change_nodes:
             return "nodes"
-        return "cluster" if self.identity.without_run.reach(SEE_ENV).everywhere else "namespaces"
+        return "cluster" if self.identity.without_run.reach(VIEW_ENV).everywhere else "namespaces"
 
     @property
     def lacked_permission(self) -> str:
@@ -66,24 +66,26 @@ class Author(Struct, frozen=True):
         if limits := self.identity.input_limits:
             return (
                 f"{CHANGE_NODES.permission}, but the request reuses stored input that was written without it"
-                f" (last by {listed(each.author for each in limits)}); an admin can review that, and approve it"
+                f" (last by {format_paths(each.author for each in limits)}); an admin can review that, and approve it"
                 f" with `{' && '.join(each.approval for each in limits)}`"
             )
         if run is None or not run.may_be_granted:
             return PERMISSION
-        command = f"hivemind owner set pipeline {in_command(run.pipeline, run.namespace)} --node-power"
+        command = f"hivemind owner set pipeline {format_for_command(run.pipeline, run.namespace)} --node-power"
         return f"{CHANGE_NODES.permission}, which an admin grants to the stack with `{command}`"
 
 
-def listed(paths: Iterable[str]) -> str:
+def format_paths(paths: Iterable[str]) -> str:
     """Format the first few distinct `paths` as a comma-separated list."""
     names = list(dict.fromkeys(paths))
-    return ", ".join(names[:_SHOWN]) + (f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else "")
+    return ", ".join(names[:_MAX_LISTED]) + (
+        f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
+    )
 
 
 def find_powers(state: State, spec: WorkloadSpec) -> dict[tuple[str, str], str]:
     """Return the paths of the settings that give the containers access to their node, by `Finding.key`."""
-    found = find_restricted(spec, Scene(state, spec.namespace, EVERYWHERE))
+    found = find_restricted(spec, CheckContext(state, spec.namespace, EVERYWHERE))
     return {finding.key: finding.path for finding in found if finding.is_power}
 
 
@@ -99,16 +101,18 @@ def authorise_program(
     powers = find_powers(state, before)
     if not powers:
         return
-    known = [_describe(state, each) for each in (before, *_approved(state, before, powers))]
+    known = [_describe(state, each) for each in (before, *_list_approved_revisions(state, before, powers))]
     hooks = describe_program(strategy, "update_strategy")
     changed = [path for path, value in hooks.items() if known[0].get(path) != value]
     if find_powers(state, spec) and (wanted := _describe(state, spec)) not in known:
         changed += [path for path in {**wanted, **known[0]} if wanted.get(path) != known[0].get(path)]
     if changed:
-        raise _guarded(author, listed(changed), before, powers.values())
+        raise _node_access_error(author, format_paths(changed), before, powers.values())
 
 
-def _approved(state: State, spec: WorkloadSpec, powers: dict[tuple[str, str], str]) -> Iterator[WorkloadSpec]:
+def _list_approved_revisions(
+    state: State, spec: WorkloadSpec, powers: dict[tuple[str, str], str]
+) -> Iterator[WorkloadSpec]:
     """Yield the app's earlier revisions with the same node access. Only an authorized user can have written them."""
     app = state.apps.get(spec.name)
     for entry in () if app is None else app.history:
@@ -142,18 +146,18 @@ def authorise_entry(state: State, author: Author, task: Task, what: str) -> None
     spec, node = state.resolve_spec(task), state.nodes.get(task.node_id or "")
     authorise_power(state, author, spec, what)
     if not author.reach.everywhere and node is not None and not is_open_to_roles(node, spec.namespace):
-        raise _unconfined(what, node, spec.namespace)
+        raise _process_engine_error(what, node, spec.namespace)
 
 
 def authorise_power(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
     """Raise PermissionDenied if the containers of `spec` have node access that the user lacks."""
     if not author.may_change_nodes and not is_delegated(spec) and (powers := find_powers(state, spec)):
-        raise _guarded(author, what, spec, powers.values())
+        raise _node_access_error(author, what, spec, powers.values())
 
 
-def _guarded(author: Author, what: str, spec: WorkloadSpec, powers: Iterable[str]) -> PermissionDenied:
+def _node_access_error(author: Author, what: str, spec: WorkloadSpec, powers: Iterable[str]) -> PermissionDenied:
     return PermissionDenied(
-        f"{what}: {short(spec.name)!r} has access to its node ({listed(powers)}), so this needs permission"
+        f"{what}: {short(spec.name)!r} has access to its node ({format_paths(powers)}), so this needs permission"
         f" {author.lacked_permission}; an admin can allow it to others with its label {DELEGATED_LABEL}=true"
     )
 
@@ -179,7 +183,7 @@ def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str
     # Older leaders do not keep confined specs off these nodes.
     may_get_there = state.feature_level < CONFINED_WORKLOADS and not state.is_isolated(namespace)
     if used or len(closed) == len(nodes) or (may_get_there and (has_hooks or not process_lacks(spec))):
-        raise _unconfined(what, used or closed[min(closed)], namespace)
+        raise _process_engine_error(what, used or closed[min(closed)], namespace)
 
 
 def explain_engines(state: State, namespaces: Collection[str]) -> str:
@@ -190,7 +194,7 @@ def explain_engines(state: State, namespaces: Collection[str]) -> str:
     if not nodes or not namespaces:
         return ""
     return (
-        f"On nodes with the process engine ({listed(sorted(node.id for node in nodes))}), commands have all privileges"
+        f"On nodes with the process engine ({format_paths(sorted(node.id for node in nodes))}), commands have all privileges"
         " of the daemon's user. Its users run commands there only if the node has their namespace in a label, as in"
         f" {TRUST_LABEL}={'+'.join(sorted(namespaces))}"
     )
@@ -201,7 +205,7 @@ def _is_stored(state: State, spec: WorkloadSpec) -> bool:
     return row is not None and row.spec.namespace == spec.namespace
 
 
-def _unconfined(what: str, node: Node, namespace: str) -> PermissionDenied:
+def _process_engine_error(what: str, node: Node, namespace: str) -> PermissionDenied:
     return PermissionDenied(
         f"{what}: node {node.id} has the process engine, where commands have all privileges of the daemon's user;"
         f" an admin can allow that to the users of namespace {namespace!r} with"

@@ -8,7 +8,7 @@ from __future__ import annotations
 from api.http.errors import Conflict
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
-from consensus.model.tenant import Use, excess
+from consensus.model.tenant import Use, describe_exceeded_quotas
 from consensus.queries.mirror_quota import count_tenant_use
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.volume_groups import count_copies, make_default_policy
@@ -29,7 +29,7 @@ def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
     if wanted <= before:
         return
     used, more = count_tenant_use(state, tenant), Use(without_size=wanted + sum(coming.values()))
-    if exceeded := excess(used, used + more.with_defaults(tenant.defaults), tenant.resource_quotas):
+    if exceeded := describe_exceeded_quotas(used, used + more.with_defaults(tenant.defaults), tenant.resource_quotas):
         raise Conflict(f"volumes: those with per_replica exceed a quota of tenant {tenant.id!r}: {exceeded}")
 
 
@@ -37,7 +37,7 @@ def _count_missing(state: State, spec: AppSpec) -> int:
     """Return how many volume copies would still have to be created if the app scaled to its maximum replicas."""
     names = {short(mount.name) for mount in spec.all_volumes if mount.per_replica}
     own = state.find(lookups.VOLUMES_BY_STEM, *((spec.namespace, name) for name in names))
-    present = sum(1 <= int(key.rpartition("-")[2]) <= spec.most_replicas for key in own)
+    present = sum(1 <= int(key.rpartition("-")[2]) <= spec.max_replicas for key in own)
     # The number of copies comes from the mounts, the cluster's default, or a volume that all replicas share.
     homes = map_namespaces(state, "volumes")
     shared = [
@@ -46,4 +46,4 @@ def _count_missing(state: State, spec: AppSpec) -> int:
     default = make_default_policy(state, "").copies
     asked = ((mount.policy and mount.policy.copies) or default for mount in spec.all_volumes if mount.per_replica)
     copies = max(*asked, *(count_copies(state, name) for name in shared), 1)
-    return (len(names) * spec.most_replicas - present) * copies
+    return (len(names) * spec.max_replicas - present) * copies

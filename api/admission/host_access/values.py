@@ -1,7 +1,7 @@
 """The allow-lists for spec fields that can give containers access to their node. Does no I/O.
 
-Each check takes a field's value, the struct that contains the field, and the `Scene`. It yields an (item, reason) pair
-for everything outside the allow-list. Reasons never include values that may be secret.
+Each check takes a field's value, the struct that contains the field, and the `CheckContext`. It yields an (item,
+reason) pair for everything outside the allow-list. Reasons never include values that may be secret.
 
 Sources: nfs(5), mount.cifs(8), getrlimit(2), and Kubernetes' Pod Security Standard "baseline".
 """
@@ -19,7 +19,7 @@ from consensus.model.backup import S3Target
 from consensus.model.container_settings import Ulimit
 from consensus.model.container_values import security_option
 from consensus.model.host_access import DELEGATED_LABEL, added_capabilities, loosening_options
-from consensus.model.mounts import VolumeMount, normal
+from consensus.model.mounts import VolumeMount, normalize_path
 from consensus.model.namespace import short
 from consensus.model.network import Network, in_ranges
 from consensus.model.service import ServicePort
@@ -28,14 +28,14 @@ from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.domains import get_domain_ports
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.node_addresses import is_of_node
-from consensus.rights.reach import Reach
+from consensus.queries.node_addresses import is_node_address
+from consensus.rights.reach import NamespaceScope
 from consensus.rights.scopes import resolve_scope
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
-Objections = Iterator[tuple[object, str]]
+Violations = Iterator[tuple[object, str]]
 
 _ANY_MOUNT = (
     "ro rw sync async dirsync atime noatime nodiratime relatime norelatime strictatime nodev noexec exec nosuid "
@@ -57,14 +57,14 @@ MOUNT_OPTIONS: Mapping[str, frozenset[str]] = {"nfs": _NFS, "nfs4": _NFS, "cifs"
 """The allowed network file systems, with their allowed mount options."""
 _OWN_LABELS = frozenset(("hivemind.stack", "hivemind.release", "hivemind.hook", "hivemind.project"))
 """The labels with Hivemind's prefix that stacks and charts set on behalf of their users."""
-_MOST_ULIMITS = {"rtprio": 0, "nice": 20}
+_MAX_ULIMITS = {"rtprio": 0, "nice": 20}
 """Higher values let processes starve the daemon of CPU. A `nice` limit of 20 corresponds to the default niceness
 of 0.
 """
 _NODE_PORTS = {(22, "tcp"): "SSH", (4484, "tcp"): "the registry", (4789, "udp"): "VXLAN", (51842, "udp"): "WireGuard"}
 
 
-class Scene(Struct, frozen=True):
+class CheckContext(Struct, frozen=True):
     """The context in which a spec is checked: the cluster state and the spec's namespace.
 
     `reach` holds the namespaces in which the author may write such specs.
@@ -72,7 +72,7 @@ class Scene(Struct, frozen=True):
 
     state: State
     namespace: str
-    reach: Reach
+    reach: NamespaceScope
 
     def is_foreign(self, namespace: str) -> bool:
         """Return whether `namespace` is outside both the author's scope and the spec's tenant."""
@@ -85,42 +85,42 @@ class Scene(Struct, frozen=True):
 # -- containers
 
 
-def any_value(value: object, owner: object, scene: Scene) -> Objections:
+def any_value(value: object, owner: object, scene: CheckContext) -> Violations:
     yield from ((item, "") for item in (value if isinstance(value, list) else [value]))
 
 
-def host_mode(value: str, owner: object, scene: Scene) -> Objections:
+def host_mode(value: str, owner: object, scene: CheckContext) -> Violations:
     if value == "host":
         yield value, ""
 
 
-def capabilities(names: Sequence[str], owner: object, scene: Scene) -> Objections:
+def check_capabilities(names: Sequence[str], owner: object, scene: CheckContext) -> Violations:
     yield from ((name, "") for name in added_capabilities(names))
 
 
-def security_options(options: Sequence[str], owner: object, scene: Scene) -> Objections:
+def security_options(options: Sequence[str], owner: object, scene: CheckContext) -> Violations:
     yield from ((option, "") for option in loosening_options(options))
 
 
-def new_privileges(options: Sequence[str], owner: object, scene: Scene) -> Objections:
+def new_privileges(options: Sequence[str], owner: object, scene: CheckContext) -> Violations:
     if any(security_option(option) == ("no-new-privileges", "false") for option in options):
         yield False, "no-new-privileges=false overrides a restriction of the node's engine"
 
 
-def ulimits(limits: Mapping[str, int | Ulimit], owner: object, scene: Scene) -> Objections:
-    for name, most in _MOST_ULIMITS.items():
+def check_ulimits(limits: Mapping[str, int | Ulimit], owner: object, scene: CheckContext) -> Violations:
+    for name, most in _MAX_ULIMITS.items():
         limit = limits.get(name, 0)
         hard = limit.hard if isinstance(limit, Ulimit) else limit
         if not 0 <= hard <= most:
             yield (name, hard), f"{name} above {most} lets containers run before the node's own programs"
 
 
-def oom_score(score: int, owner: object, scene: Scene) -> Objections:
+def oom_score(score: int, owner: object, scene: CheckContext) -> Violations:
     if score < 0:
         yield score, "below 0, the node kills other programs first when it lacks memory"
 
 
-def labels(given: Mapping[str, str], owner: object, scene: Scene) -> Objections:
+def check_labels(given: Mapping[str, str], owner: object, scene: CheckContext) -> Violations:
     for name, value in given.items():
         if name == DELEGATED_LABEL:
             yield (name, value), f"{name} lets others change containers that have access to their node"
@@ -128,7 +128,7 @@ def labels(given: Mapping[str, str], owner: object, scene: Scene) -> Objections:
             yield (name, value), f"nodes trust labels that begin with `hivemind.`, such as {name[:100]!r}"
 
 
-def bound_volume(name: str, mount: VolumeMount, scene: Scene) -> Objections:
+def bound_volume(name: str, mount: VolumeMount, scene: CheckContext) -> Violations:
     """Flag the mount of a volume that is effectively a bind mount of the node's files.
 
     Earlier versions let every user create such volumes, so their existence does not prove an admin's consent.
@@ -138,7 +138,7 @@ def bound_volume(name: str, mount: VolumeMount, scene: Scene) -> Objections:
         yield volume.name, ""
 
 
-def host_sub_path(path: str, mount: VolumeMount, scene: Scene) -> Objections:
+def host_sub_path(path: str, mount: VolumeMount, scene: CheckContext) -> Violations:
     """Flag a `sub_path` in a hostpath volume.
 
     Another container could replace the directory with a link between the node's check and the engine's mount.
@@ -148,7 +148,7 @@ def host_sub_path(path: str, mount: VolumeMount, scene: Scene) -> Objections:
         yield (volume.name, path), "in a volume of type hostpath, a symbolic link can lead it to any file of the node"
 
 
-def _volume(name: str, scene: Scene) -> Volume | None:
+def _volume(name: str, scene: CheckContext) -> Volume | None:
     return scene.state.volumes.get(
         find_or_make_key(map_namespaces(scene.state, "volumes"), scene.namespace, short(name))
     )
@@ -157,7 +157,7 @@ def _volume(name: str, scene: Scene) -> Volume | None:
 # -- networks
 
 
-def networks(names: Sequence[str], owner: object, scene: Scene) -> Objections:
+def check_networks(names: Sequence[str], owner: object, scene: CheckContext) -> Violations:
     """Flag the networks of a spec that belong to another namespace.
 
     Network names are cluster-wide, except in isolated tenants. A namespace may stay in a network that it has already
@@ -198,7 +198,7 @@ def _is_known(state: State, namespace: str) -> bool:
     )
 
 
-def host_ports(ports: Sequence[Port | ServicePort], owner: object, scene: Scene) -> Objections:
+def host_ports(ports: Sequence[Port | ServicePort], owner: object, scene: CheckContext) -> Violations:
     """Flag published ports that nodes reserve for their own services.
 
     After a reboot, a published port could be opened before the program that the port is meant for.
@@ -215,29 +215,29 @@ def host_ports(ports: Sequence[Port | ServicePort], owner: object, scene: Scene)
             yield key, f"nodes keep host_port {port.host_port}/{port.protocol} for {kept[key]}"
 
 
-def endpoint_address(address: str, owner: Struct, scene: Scene) -> Objections:
+def endpoint_address(address: str, owner: Struct, scene: CheckContext) -> Violations:
     state = scene.state
     network = Network() if state.cluster is None else state.cluster.network
     if in_ranges(network.ranges, address):
         yield owner, f"{address} is an address of containers; give their app this service instead"
-    elif is_of_node(state, address):
+    elif is_node_address(state, address):
         yield owner, f"{address} resolves to a node or a link-local address"
 
 
 # -- volumes
 
 
-def volume_type(kind: str, owner: object, scene: Scene) -> Objections:
+def volume_type(kind: str, owner: object, scene: CheckContext) -> Violations:
     if kind == "hostpath":
         yield kind, ""
 
 
-def filesystem(name: str, owner: object, scene: Scene) -> Objections:
+def check_filesystem(name: str, owner: object, scene: CheckContext) -> Violations:
     if name not in MOUNT_OPTIONS:
         yield name, f"file systems other than {', '.join(MOUNT_OPTIONS)} can mount files and disks of the node"
 
 
-def mount_options(text: str, volume: Volume, scene: Scene) -> Objections:
+def mount_options(text: str, volume: Volume, scene: CheckContext) -> Violations:
     kind = volume.filesystem or "nfs"
     follows_password = False
     for number, option in enumerate(text.split(","), 1):
@@ -251,26 +251,26 @@ def mount_options(text: str, volume: Volume, scene: Scene) -> Objections:
         follows_password |= name.startswith("pass")
 
 
-def server(host: str, volume: Volume, scene: Scene) -> Objections:
+def check_server(host: str, volume: Volume, scene: CheckContext) -> Violations:
     bare = host.strip("[]")
     # The host is inserted into the mount options and the device path.
     if any(server_problems("", f"[{bare}]" if ":" in bare else host)):
         yield host, "anything but a host name or an IP address can inject mount options"
-    elif is_of_node(scene.state, host):
+    elif is_node_address(scene.state, host):
         yield host, f"{host} resolves to a node or a link-local address"
 
 
-def exported_path(path: str, volume: Volume, scene: Scene) -> Objections:
+def check_exported_path(path: str, volume: Volume, scene: CheckContext) -> Violations:
     """Flag an NFS path that overlaps another namespace's volume.
 
     An NFS server trusts the node, so it does not isolate namespaces.
     """
     if scene.reach.everywhere or not _is_nfs(volume):
         return
-    wanted = PurePosixPath(normal(path))
+    wanted = PurePosixPath(normalize_path(path))
     for other in map(scene.state.volumes.__getitem__, scene.state.get_members(lookups.REMOTE_VOLUMES, True)):
         if _is_nfs(other) and _host(other) == _host(volume) and scene.is_foreign(other.namespace):
-            taken = PurePosixPath(normal(other.path or ""))
+            taken = PurePosixPath(normalize_path(other.path or ""))
             if wanted.is_relative_to(taken) or taken.is_relative_to(wanted):
                 yield path, "a volume of another namespace has files in this directory of the server"
                 return
@@ -287,16 +287,16 @@ def _host(volume: Volume) -> str:
 # -- backups
 
 
-def node_directory(path: str, owner: object, scene: Scene) -> Objections:
+def node_directory(path: str, owner: object, scene: CheckContext) -> Violations:
     yield path, "it is a directory of the node"
 
 
-def s3_credentials(bucket: str, target: S3Target, scene: Scene) -> Objections:
+def s3_credentials(bucket: str, target: S3Target, scene: CheckContext) -> Violations:
     if target.access_key_id is None:
         yield bucket, "without access_key_id, requests use the node's own credentials"
 
 
-def s3_endpoint(url: str, owner: object, scene: Scene) -> Objections:
+def s3_endpoint(url: str, owner: object, scene: CheckContext) -> Violations:
     host = urlsplit(url).hostname or ""
-    if is_of_node(scene.state, host):
+    if is_node_address(scene.state, host):
         yield url, f"{host} resolves to a node or a link-local address"

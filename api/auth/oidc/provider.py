@@ -26,11 +26,11 @@ from runtime.request_errors import REQUEST_ERRORS, describe_error
 T = TypeVar("T")
 TIMEOUT_S = 20.0
 """Total timeout for all requests in one step of a login."""
-REMEMBER_S = 60.0
+METADATA_CACHE_TTL_S = 60.0
 """How long discovery metadata is cached. Anybody can start a login, which must not cause a request to the provider each
 time.
 """
-MAX_ANSWER_BYTES = 1024 * 1024
+MAX_RESPONSE_BYTES = 1024 * 1024
 
 
 class Metadata(Struct, frozen=True, kw_only=True):
@@ -85,7 +85,7 @@ class Providers:
             endpoint = getattr(metadata, name)
             if endpoint is not None and (problem := next(find_endpoint_problems(name, endpoint), None)):
                 raise Conflict(f"{url}: {': '.join(problem)}")
-        self._known[provider.issuer] = (now_s + REMEMBER_S, metadata)
+        self._known[provider.issuer] = (now_s + METADATA_CACHE_TTL_S, metadata)
         return metadata
 
     async def redeem(self, provider: LoginProvider, flow: Flow, *, code: str, issuer: str | None) -> Claims:
@@ -186,12 +186,12 @@ async def _fetch(
 
 async def _read_body(url: str, answer: httpx2.Response) -> bytearray:
     """Read a response body. Raises Conflict if it is too long."""
-    body, too_long = bytearray(), Conflict(f"{url} responded with more than {MAX_ANSWER_BYTES} bytes")
-    if int(answer.headers.get("Content-Length", 0)) > MAX_ANSWER_BYTES:
+    body, too_long = bytearray(), Conflict(f"{url} responded with more than {MAX_RESPONSE_BYTES} bytes")
+    if int(answer.headers.get("Content-Length", 0)) > MAX_RESPONSE_BYTES:
         raise too_long
     async with aclosing(answer.aiter_bytes()) as pieces:
         async for piece in pieces:
             body += piece
-            if len(body) > MAX_ANSWER_BYTES:
+            if len(body) > MAX_RESPONSE_BYTES:
                 raise too_long
     return body

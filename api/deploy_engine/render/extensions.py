@@ -15,7 +15,7 @@ from consensus.model.workload import WorkloadSpec
 _NOT_INHERITED = frozenset(
     ("hostname", "startup_check", "readiness_check", "post_start", "pre_stop", "sidecars", "init_containers")
 )
-_OF_APPS = ("restart", "endpoint_mode", "image_volumes", "image_updates", "reschedule_after", "rebalance")
+_INHERITED_APP_FIELDS = ("restart", "endpoint_mode", "image_volumes", "image_updates", "reschedule_after", "rebalance")
 """The app-only fields that a worker inherits. The others concern serving requests and scaling."""
 
 
@@ -43,6 +43,6 @@ def extend_service(name: str, parent: AppSpec | JobSpec, own: ServiceSettings) -
         dependencies = [replace(each, restart=False) for each in dependencies]
         return JobSpec(**fields, depends_on=dependencies, concurrency_policy="forbid", backoff_limit=0)
     if isinstance(parent, AppSpec):
-        fields |= {field: getattr(parent, field) for field in _OF_APPS}
+        fields |= {field: getattr(parent, field) for field in _INHERITED_APP_FIELDS}
     # Disable the image's health check, which tests the parent's server.
     return AppSpec(**fields, depends_on=dependencies, health_check=HealthCheck(disable=True))

@@ -12,7 +12,7 @@ from api.specs.image_pins import Pins
 from consensus.apply.manual_changes import normalize
 from consensus.model.app_spec import AppSpec
 from consensus.model.image import digest_in
-from consensus.model.image_pin import map_tags
+from consensus.model.image_pin import digests_by_image
 from consensus.model.mounts import DataMount
 from consensus.model.spec_merge import Path, apply_changes
 from consensus.model.workload import WorkloadSpec
@@ -38,10 +38,10 @@ def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path
     # Keep the running order of mounts and ports, because a different order would replace the containers.
     ordered: W = apply_changes(present, present, merged, lambda *_: True)
     # A digest that has changed since the last render, as by an automatic image update, is a manual change, too.
-    running, previous = map_tags(live), map_tags(applied)
+    running, previous = digests_by_image(live), digests_by_image(applied)
     digests = running | {
         tag: found
-        for tag, found in map_tags(rendered).items()
+        for tag, found in digests_by_image(rendered).items()
         if found.digest and running.get(tag, previous.get(tag)) == previous.get(tag)
     }
     if ordered.image == rendered.image and digest_in(rendered.image):

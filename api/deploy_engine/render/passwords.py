@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from api.deploy_engine.database_specs import mount_password
 from api.deploy_engine.notes import Note
 from api.deploy_engine.substitutions import decode_text, list_references_of, map_containers
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from consensus.model.app_spec import AppSpec
 from consensus.model.database_logins import refer_to_password
 from consensus.model.dependency import Dependency
@@ -19,7 +19,7 @@ from consensus.model.stack_settings import StackSettings
 from consensus.queries.data_uses import list_data_mounts
 
 
-def mount_passwords(wanted: Wanted, settings: StackSettings) -> Wanted:
+def mount_passwords(wanted: DesiredObjects, settings: StackSettings) -> DesiredObjects:
     """Return `wanted` with a secret mount for each reference to a database password.
 
     Removed databases are included, because they keep their passwords, and a stored source whose files cannot be reread
@@ -35,7 +35,7 @@ def mount_passwords(wanted: Wanted, settings: StackSettings) -> Wanted:
     return map_containers(wanted, convert) if mounts else wanted
 
 
-def refuse_copied_passwords(wanted: Wanted, settings: StackSettings) -> Wanted:
+def refuse_copied_passwords(wanted: DesiredObjects, settings: StackSettings) -> DesiredObjects:
     """Add an error note for each secret or config file that embeds a database password.
 
     Such a copy would not be updated when the password changes.
@@ -59,7 +59,7 @@ def may_wait_for(spec: AppSpec | JobSpec, database: str) -> bool:
     return can_wait and all(each.app != database for each in spec.depends_on)
 
 
-def wait_for_databases(wanted: Wanted, settings: StackSettings, absent: Collection[str]) -> Wanted:
+def wait_for_databases(wanted: DesiredObjects, settings: StackSettings, absent: Collection[str]) -> DesiredObjects:
     """Make the other services that use a database's password start after the database, as its clients do."""
 
     def convert(spec: Any) -> Any:

@@ -16,7 +16,7 @@ from api.deploy_engine.render.passwords import may_wait_for
 from api.deploy_engine.rollback_settings import list_volume_mounts
 from api.deploy_engine.route_guards import find_serving, inherit_guards, list_missing_guards, name_route
 from api.deploy_engine.substitutions import mount_variable, name_references, name_secret
-from api.deploy_engine.wanted import OWNER_LABELS, ComposeContent, Wanted
+from api.deploy_engine.wanted import OWNER_LABELS, ComposeContent, DesiredObjects
 from api.specs.image_pins import Pins
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.database import POSTGRES_IMAGES
@@ -25,7 +25,7 @@ from consensus.model.database_variables import expand_names
 from consensus.model.dependency import Dependency
 from consensus.model.http_route import HttpRoute
 from consensus.model.image import repository
-from consensus.model.image_pin import map_tags
+from consensus.model.image_pin import digests_by_image
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import REFERENCE
@@ -46,7 +46,9 @@ class ServiceSpecs:
     that record from earlier steps.
     """
 
-    def __init__(self, stack: str, wanted: Wanted, settings: StackSettings, *, keeps_hidden: bool = False) -> None:
+    def __init__(
+        self, stack: str, wanted: DesiredObjects, settings: StackSettings, *, keeps_hidden: bool = False
+    ) -> None:
         self.specs: dict[str, AppSpec | JobSpec] = {**wanted.apps, **wanted.jobs}
         self.hidden = dict(settings.hidden) if keeps_hidden else {}
         self.notes: list[Note] = []
@@ -78,7 +80,7 @@ class ServiceSpecs:
     def has_service(self, name: str) -> bool:
         return name in self.specs or name in self._owners
 
-    def finish(self) -> Wanted:
+    def finish(self) -> DesiredObjects:
         """Return the resulting objects, including `settings`."""
         return replace(
             self._wanted,
@@ -94,14 +96,16 @@ class ServiceSpecs:
     def add_services(self, labels: Mapping[str, str]) -> None:
         """Create the services that the settings add with their own specs, and their volumes."""
         # An added service that names a built image runs the same build as the source's service.
-        digests = {tag: found for spec in self.specs.values() for tag, found in map_tags(spec).items() if found.digest}
+        digests = {
+            tag: found for spec in self.specs.values() for tag, found in digests_by_image(spec).items() if found.digest
+        }
         for name, each in sorted(self._settings.services.items()):
             if each.spec is not None:
                 self._add_service(name, Pins({} if each.database else digests, []).pin_spec(each.spec), labels)
 
     def _add_service(self, name: str, spec: AppSpec, labels: Mapping[str, str]) -> None:
         if isinstance(own := self.specs.get(name), AppSpec):
-            self._note_hidden(name, "the added service")
+            self._warn_overridden(name, "the added service")
             # Keep the files' routes, because they may have access guards.
             known = {port.container_port for port in spec.ports}
             spec = replace(spec, routes=own.routes, ports=[*spec.ports, *map(Port, sorted(own.routed_ports - known))])
@@ -130,14 +134,14 @@ class ServiceSpecs:
         for name, each in services if is_whole else ():
             if each.extends in self.specs:
                 if name in self.specs:
-                    self._note_hidden(name, "the added service")
+                    self._warn_overridden(name, "the added service")
                 self.specs[name] = extend_service(name, self.specs[each.extends], each)
                 self._unsized |= set() if each.has_schedule else {name}
                 self._patch(name, each.patch)
         mounts = (each for spec in self.specs.values() for each in spec.all_volumes if not each.per_replica)
         self._add_volumes(each.name for each in mounts if each.name not in mounted)
         if is_whole:
-            self._note_unused({name for _, name in self._wanted.spared})
+            self._warn_unused({name for _, name in self._wanted.spared})
 
     def _patch(self, name: str, entries: Collection[FieldValue]) -> None:
         before = self._get(name)
@@ -151,7 +155,7 @@ class ServiceSpecs:
         self._owners = self._map_owners()
         if not self._settings.get_service(name).is_added:
             for path in list_overridden(before, entries):
-                self._note_hidden(name, f"the setting of {name_path(path)}")
+                self._warn_overridden(name, f"the setting of {name_path(path)}")
         for path in unused:
             self.notes.append(Note(name, f"the setting of {name_path(path)} is unused: the service has no such field"))
 
@@ -195,7 +199,7 @@ class ServiceSpecs:
                 if missing := list_missing_guards(route, other):
                     self.notes.append(Note(name, f"{name_route(route)} keeps its guards: {', '.join(missing)}"))
                 if given.get(route.key, routes[-1]) != routes[-1]:
-                    self._note_hidden(name, f"the setting for {name_route(route)}")
+                    self._warn_overridden(name, f"the setting for {name_route(route)}")
             known = {port.container_port for port in spec.ports if port.protocol == "tcp"}
             ports = sorted({each.port for each in saved.get(name, ()) if isinstance(each.port, int)} - known)
             if ports and len(known) == 1:
@@ -205,7 +209,7 @@ class ServiceSpecs:
                 routes = [replace(each, port=min(known)) if each.key in unnamed else each for each in routes]
             if routes != spec.routes or ports:
                 self.specs[name] = replace(spec, routes=routes, ports=[*spec.ports, *map(Port, ports)])
-            self._hide(name, routes=tuple(replaced), added_ports=tuple(ports))
+            self._record_overridden(name, routes=tuple(replaced), added_ports=tuple(ports))
         # Process shorter paths first, because longer ones inherit their guards.
         for route in sorted(orphans.values(), key=lambda each: len(each.path)):
             self._keep_guarded(route)
@@ -269,11 +273,11 @@ class ServiceSpecs:
         secrets, configs = (
             tuple(each for each in given if each.env in variables) for given in (container.secrets, container.configs)
         )
-        self._hide(name, env=env, secrets=secrets, configs=configs)
+        self._record_overridden(name, env=env, secrets=secrets, configs=configs)
         differing = [key for key, text in env.items() if text != variables[key].value]
         for key in (*differing, *(each.env for each in (*secrets, *configs))):
             if key in self._settings.get_service(name).variables:
-                self._note_hidden(name, f"the setting of {key}")
+                self._warn_overridden(name, f"the setting of {key}")
         if variables:
             plain = {key: each.value for key, each in variables.items() if not (each.is_secret and each.value)}
             self._set(name, without_variables(container, variables), env=plain, secrets=mounts)
@@ -297,7 +301,9 @@ class ServiceSpecs:
                     advice = "choose another variable or other services with `hivemind database add`"
                     self.notes.append(Note(name, f"{message}; {advice}", refused=True))
                 else:
-                    self._hide(name, connections={**connections, database: self._connect(name, database, added)})
+                    self._record_overridden(
+                        name, connections={**connections, database: self._connect(name, database, added)}
+                    )
 
     def _find_clients(self, added: AddedDatabase) -> set[str]:
         """Return a database's clients: its services, the services that extend them, and the migrations they wait
@@ -339,10 +345,10 @@ class ServiceSpecs:
     def _add_resources(self, name: str) -> None:
         amounts, container = self._settings.get_inherited(name).resources, self._get(name)
         given = {key: getattr(container.resources, key) for key in amounts}
-        self._hide(name, resources=given)
+        self._record_overridden(name, resources=given)
         own = self._settings.get_service(name).resources
         for key in (key for key in own if given[key] and given[key] != own[key]):
-            self._note_hidden(name, f"the setting of {key}")
+            self._warn_overridden(name, f"the setting of {key}")
         self._put(name, replace(container, resources=replace(container.resources, **amounts)))
 
     def _add_replicas(self, name: str) -> None:
@@ -353,12 +359,12 @@ class ServiceSpecs:
             self.notes.append(Note(name, "the setting of replicas is unused: the service has no fixed number of them"))
         else:
             if name not in self._unsized and spec.replicas != replicas:
-                self._note_hidden(name, "the setting of replicas")
-            self._hide(name, replicas=spec.replicas)
+                self._warn_overridden(name, "the setting of replicas")
+            self._record_overridden(name, replicas=spec.replicas)
             self._unsized.discard(name)
             self.specs[name] = replace(spec, replicas=replicas)
 
-    def _note_unused(self, spared: Collection[str]) -> None:
+    def _warn_unused(self, spared: Collection[str]) -> None:
         for name, each in sorted(self._settings.services.items()):
             if not self.has_service(name) and name not in spared:
                 names = ", ".join(describe_settings(each))
@@ -388,10 +394,10 @@ class ServiceSpecs:
     def _set(self, name: str, container: Any, *, env: Mapping[str, str], secrets: Collection[DataMount]) -> None:
         self._put(name, replace(container, env={**container.env, **env}, secrets=[*container.secrets, *secrets]))
 
-    def _hide(self, name: str, **values: Any) -> None:
+    def _record_overridden(self, name: str, **values: Any) -> None:
         self.hidden[name] = replace(self.hidden.get(name, FileValues()), **values)
 
-    def _note_hidden(self, name: str, what: str) -> None:
+    def _warn_overridden(self, name: str, what: str) -> None:
         self.notes.append(Note(name, f"{what} overrides the value in the files"))
 
 

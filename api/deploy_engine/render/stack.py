@@ -12,7 +12,7 @@ from api.deploy_engine.render.passwords import mount_passwords, refuse_copied_pa
 from api.deploy_engine.render.settings import ServiceSpecs
 from api.deploy_engine.render.variables import Readings, apply_variables
 from api.deploy_engine.substitutions import bind_references, has_reference, list_used_references
-from api.deploy_engine.wanted import OWNER, Wanted
+from api.deploy_engine.wanted import OWNER, DesiredObjects
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.database_variables import DATABASE_PREFIX
 from consensus.model.stack_rendering import StoredSource, Unapplied
@@ -32,7 +32,7 @@ class Source(Struct, frozen=True, kw_only=True):
         frozen: the subset of `bound` whose secrets keep their current values.
     """
 
-    objects: Wanted
+    objects: DesiredObjects
     variables: Mapping[str, str] = {}
     labels: Mapping[str, str] | None = None
     bound: frozenset[str] = frozenset()
@@ -51,9 +51,9 @@ class Rendered(Struct, frozen=True, kw_only=True):
         unused: the warnings in `objects` about settings for services that no longer exist.
     """
 
-    objects: Wanted
+    objects: DesiredObjects
     settings: StackSettings
-    base: Wanted
+    base: DesiredObjects
     derived: frozenset[str]
     deferred: Mapping[str, str]
     unused: tuple[Note, ...]
@@ -65,7 +65,7 @@ def load_source(stack: str, stored: StoredSource) -> Source:
 
     The result has no volumes, policies, secrets or configs, because those already exist.
     """
-    objects = Wanted(
+    objects = DesiredObjects(
         apps=stored.apps,
         jobs=stored.jobs,
         volumes={},
@@ -131,7 +131,7 @@ def render(
 
 def _interpolate(
     source: Source, settings: StackSettings, readings: Readings | None
-) -> tuple[Wanted, set[str], dict[str, str]]:
+) -> tuple[DesiredObjects, set[str], dict[str, str]]:
     """Apply the current stack variables to the source. Return `base`, `derived` and `deferred` for `Rendered`."""
     old, new = source.variables, settings.file_variables
     changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))

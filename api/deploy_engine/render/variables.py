@@ -14,10 +14,10 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.specs.image_pins import Pins, unpin
 from consensus.model.app_spec import AppSpec
-from consensus.model.image_pin import map_tags
+from consensus.model.image_pin import digests_by_image
 from consensus.model.job import JobSpec
 from consensus.model.spec_merge import Path, apply_changes
 
@@ -35,15 +35,15 @@ class Readings(Struct, frozen=True, kw_only=True):
         services: the services that the files define with both sets of variables, even if a parse rejected them.
     """
 
-    original: Wanted
-    present: Wanted
+    original: DesiredObjects
+    present: DesiredObjects
     deferred: Mapping[str, str] = {}
     in_builds: frozenset[str] = frozenset()
     interpreted: frozenset[str] = frozenset()
     services: frozenset[str] = frozenset()
 
 
-def apply_variables(base: Wanted, readings: Readings) -> tuple[Wanted, list[str]]:
+def apply_variables(base: DesiredObjects, readings: Readings) -> tuple[DesiredObjects, list[str]]:
     """Return `base` as if it had been interpolated with the current variables.
 
     Also return the names of the objects for which the result is unknown because of a merge conflict.
@@ -64,7 +64,7 @@ def apply_variables(base: Wanted, readings: Readings) -> tuple[Wanted, list[str]
         for name in own.keys() & before.keys() & after.keys():
             if before[name] != after[name]:
                 merged = apply_changes(unpin(own[name]), unpin(before[name]), unpin(after[name]), accepts, (name,))
-                specs[name] = Pins(map_tags(own[name]), []).pin_spec(merged)
+                specs[name] = Pins(digests_by_image(own[name]), []).pin_spec(merged)
         return specs
 
     merged = replace(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.catalog.images import Images
 from api.formats.catalog.layout import Layout
 from api.formats.catalog.model import TemplateInstallBody
@@ -23,7 +23,7 @@ def adapt(
     state: State,
     stack: str,
     layout: Layout,
-    wanted: Wanted,
+    wanted: DesiredObjects,
     *,
     images: Images,
     body: TemplateInstallBody,

@@ -15,7 +15,7 @@ from api.views.backup import ScheduleBody, warn_of_retention
 from consensus.log.features import ADAPTED_TEMPLATES
 from consensus.model.backup import BackupSpec, DirectoryTarget, Dump
 from consensus.model.backup_policy import OFF
-from consensus.model.namespace import in_command, name_from, qualified
+from consensus.model.namespace import format_for_command, name_from, qualified
 from consensus.queries.stack_backups import explain_suspension, get_schedule, get_stack_backup
 from consensus.store.state import State
 
@@ -47,7 +47,7 @@ def plan_backups(
             plan.sentences.append(f"Volume {name} keeps the backup schedule that it has.")
             plan.warnings += [
                 f"volume {name}: an install does not change the retention of its schedule; use `hivemind volume"
-                f" backup-schedule update {in_command(each.name, stack)}`"
+                f" backup-schedule update {format_for_command(each.name, stack)}`"
                 for each in schedules
                 if backups.keep not in (None, each.keep)
             ]
@@ -139,7 +139,7 @@ def _describe_schedule(name: str, volume: PlannedVolume, spec: BackupSpec | Sche
 def _warn_of_live_files(stack: str, name: str, volume: PlannedVolume, spec: BackupSpec | ScheduleBody) -> Iterator[str]:
     if spec.dump is None and not volume.is_pooled:
         advice = (
-            f"`hivemind volume update {in_command(name, stack)} --pooled` moves it there, with one restart"
+            f"`hivemind volume update {format_for_command(name, stack)} --pooled` moves it there, with one restart"
             if volume.can_be_pooled
             else "`hivemind doctor` on its node says why there is no pool"
         )

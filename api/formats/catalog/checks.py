@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.catalog.values import Values, is_within
 from consensus.model.http_route import OFF
 
@@ -19,7 +19,7 @@ _PLACEHOLDER = re.compile(
 _EXAMPLE_HOST = re.compile(r"(?:\A|://)((?:[\w-]++\.){0,8}example\.(?:com|org|net))(?![\w.-])")
 
 
-def list_problems(wanted: Wanted, values: Values, hints: Mapping[str, str]) -> list[str]:
+def list_problems(wanted: DesiredObjects, values: Values, hints: Mapping[str, str]) -> list[str]:
     """Return a warning for each problem. `hints` maps a route's host to advice on how to move it."""
     routes = [route for app in wanted.apps.values() for route in app.routes]
     routed = {route.domain for route in routes}

@@ -13,7 +13,7 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
-from api.formats.catalog.layout import About, Layout, list_pairs, map_texts, split_mount
+from api.formats.catalog.layout import Layout, TemplateMetadata, list_pairs, map_texts, split_mount
 from api.formats.catalog.values import (
     CENTURY_S,
     LETTERS,
@@ -69,9 +69,9 @@ class _Endpoint(NamedTuple):
     port: str
 
 
-def describe(text: str) -> About:
+def describe(text: str) -> TemplateMetadata:
     header = _read_header(text)
-    return About(
+    return TemplateMetadata(
         description=header.get("slogan", ""),
         category=header.get("category", "").partition(",")[0],
         tags=header.get("tags", "").split(","),
@@ -80,7 +80,7 @@ def describe(text: str) -> About:
     )
 
 
-def lay_out(name: str, text: str, values: Values) -> Layout:
+def build_layout(name: str, text: str, values: Values) -> Layout:
     """Convert the template file `name`, with contents `text`, into a compose project. Raises BrokenTemplate."""
     layout = Layout(name, text, merges_lists=True)
     for key, service in layout.services.items():

@@ -21,7 +21,7 @@ from msgspec import Struct
 from api.formats import bounded_toml
 from api.formats.catalog.addresses import move_hosts, require_https
 from api.formats.catalog.folders import COMPOSE, INSTRUCTIONS, META, SETTINGS
-from api.formats.catalog.layout import About, BrokenTemplate, Layout, expect, map_texts
+from api.formats.catalog.layout import BrokenTemplate, Layout, TemplateMetadata, expect, map_texts
 from api.formats.catalog.values import (
     CENTURY_S,
     LOWERCASE,
@@ -42,13 +42,13 @@ from consensus.model.expansion import (
 )
 
 _USE = re.compile(r"\$\{([^{}]+)\}")
-_SIZED: Mapping[str, tuple[Callable[[int], str], int]] = {
+_SIZED_HELPERS: Mapping[str, tuple[Callable[[int], str], int]] = {
     "password": (partial(make_text, alphabet=LOWERCASE), 16),
     "base64": (make_base64, 32),
     "hash": (make_hex, 8),
 }
 """The generator helpers that take a size, each with its default size."""
-_LONGEST = 4096
+_MAX_GENERATED_SIZE = 4096
 _COMMENTED = re.compile(r"""([ \t]*+(?:"[^"]*+"|'[^']*+')[ \t]*+|(?![ \t]*+["'])[^\n]*?[ \t])#[^\n]*+""")
 """Matches a value followed by a comment."""
 
@@ -84,13 +84,13 @@ class _Settings(Struct, frozen=True):
     config: _Config = msgspec.field(default_factory=_Config)
 
 
-def describe(files: Mapping[str, str]) -> About:
+def describe(files: Mapping[str, str]) -> TemplateMetadata:
     """Return a template's metadata from its `files`. Raises BrokenTemplate."""
     try:
         meta = msgspec.json.decode(files.get(META, "{}"), type=_Meta)
     except (msgspec.DecodeError, RecursionError) as error:
         raise BrokenTemplate(f"{META}: {error}") from None
-    return About(
+    return TemplateMetadata(
         title=meta.name,
         description=meta.description,
         category=next((tag for tag in meta.tags if tag not in ("self-hosted", "open-source")), ""),
@@ -100,12 +100,12 @@ def describe(files: Mapping[str, str]) -> About:
     )
 
 
-def lay_out(files: Mapping[str, str], values: Values) -> Layout:
+def build_layout(files: Mapping[str, str], values: Values) -> Layout:
     """Convert a template's `files` into a compose project. Raises BrokenTemplate or TooLarge."""
     if COMPOSE not in files:
         raise BrokenTemplate(f"expected {COMPOSE} beside {SETTINGS}")
     settings, layout = _read_settings(files[SETTINGS]), Layout(COMPOSE, files[COMPOSE])
-    config, filler = settings.config, _Filler(settings.variables, values)
+    config, filler = settings.config, _Substitutor(settings.variables, values)
     # Process the main domain first, because the first generated domain becomes the app's own.
     for domain in sorted(config.domains, key=lambda each: each.host != "${main_domain}"):
         if domain.service_name in layout.services:
@@ -118,7 +118,7 @@ def lay_out(files: Mapping[str, str], values: Values) -> Layout:
         if mount.file_path:
             path = filler.fill(mount.file_path, "file")
             layout.add_file(f"files/{path}", filler.fill(mount.content, path))
-    _add_others(layout, values)
+    _offer_compose_variables(layout, values)
     layout.document.update(map_texts({key: layout.document.get(key) for key in ("configs", "secrets")}, _move_path))
     layout.change_texts(_move_path)
     move_hosts(layout, values)
@@ -137,19 +137,21 @@ def _read_settings(text: str) -> _Settings:
     raise BrokenTemplate(f"{SETTINGS}: {problem}")
 
 
-def _spell(value: Any) -> str:
+def _to_text(value: Any) -> str:
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()
 
 
 def _list_variables(env: dict[str, Any] | list[Any]) -> Iterator[tuple[str, str]]:
     for item in [env] if isinstance(env, dict) else env:
-        lines = [f"{key}={_spell(value)}" for key, value in item.items()] if isinstance(item, dict) else [_spell(item)]
+        lines = (
+            [f"{key}={_to_text(value)}" for key, value in item.items()] if isinstance(item, dict) else [_to_text(item)]
+        )
         for line in lines:
             if found := re.fullmatch(r"\s*([\w.-]+)\s*=(.*)", line, re.DOTALL | re.ASCII):
                 yield found[1], found[2].rstrip()
 
 
-def _fill_variable(name: str, text: str, filler: _Filler, layout: Layout, values: Values) -> str:
+def _fill_variable(name: str, text: str, filler: _Substitutor, layout: Layout, values: Values) -> str:
     """Return a variable's value for ``.env``. Any comment is stripped first, so a user's value may contain ``#``."""
 
     def fill(part: str) -> str:
@@ -177,7 +179,7 @@ def _read_value(text: str, earlier: Mapping[str, str]) -> str:
         return text
 
 
-def _add_others(layout: Layout, values: Values) -> None:
+def _offer_compose_variables(layout: Layout, values: Values) -> None:
     """Make the variables that appear only in the compose file configurable by the user."""
 
     def scan(text: str) -> str:
@@ -201,11 +203,11 @@ def _move_path(text: str) -> str:
     return text[1:] if text.startswith("../files") else text
 
 
-class _Filler:
+class _Substitutor:
     """Substitutes Dokploy's variables and generator helpers in strings. Unknown names are left unchanged."""
 
     def __init__(self, variables: Mapping[str, Any], values: Values) -> None:
-        self._declared = {name: _spell(value) for name, value in variables.items()}
+        self._declared = {name: _to_text(value) for name, value in variables.items()}
         self._values = values
         self._known: dict[str, str] = {}
         self._allowance = get_allowance("variables")
@@ -246,10 +248,10 @@ class _Filler:
             self._main = self._main or variable
             label = re.sub(r"(?i)_?(domain|host|url)_?", "", variable) or "app"
             return values.name_host(variable, "" if variable == self._main else label)
-        if is_size and kind in (*_SIZED, "jwt") and int(argument) > _LONGEST:
-            raise BrokenTemplate(f"{SETTINGS}: ${{{helper}}}: expected a size of at most {_LONGEST}")
-        if kind in _SIZED:
-            make, usual = _SIZED[kind]
+        if is_size and kind in (*_SIZED_HELPERS, "jwt") and int(argument) > _MAX_GENERATED_SIZE:
+            raise BrokenTemplate(f"{SETTINGS}: ${{{helper}}}: expected a size of at most {_MAX_GENERATED_SIZE}")
+        if kind in _SIZED_HELPERS:
+            make, usual = _SIZED_HELPERS[kind]
             return values.generate(name(), partial(make, (is_size and int(argument)) or usual))
         if kind == "jwt":
             make_token = partial(make_hex, 2 * int(argument)) if is_size else self._prepare_token(argument, depth)

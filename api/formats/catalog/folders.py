@@ -19,7 +19,7 @@ UNREADABLE = "\0"
 _BLUEPRINT = (SETTINGS, COMPOSE, META, INSTRUCTIONS)
 _PLACES = ("templates/compose", "blueprints")
 _SUFFIXES = (".yaml", ".yml")
-_MOST_BYTES = 1 << 20
+_MAX_FILE_BYTES = 1 << 20
 MAX_SOURCE_BYTES = 64 << 20
 PATTERNS = (
     f"/{LICENCE}*",
@@ -68,8 +68,8 @@ def is_plain(path: Path, *, is_folder: bool = False) -> bool:
 
 
 def _read_text(file: Path) -> str:
-    if file.stat().st_size > _MOST_BYTES:
-        return f"{UNREADABLE}expected at most {_MOST_BYTES >> 20} MiB"
+    if file.stat().st_size > _MAX_FILE_BYTES:
+        return f"{UNREADABLE}expected at most {_MAX_FILE_BYTES >> 20} MiB"
     try:
         return decode_file(file.read_bytes()).replace("\r\n", "\n")
     except ValueError as error:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import Call
 from api.specs import image_pins
 from api.specs.side_by_side import run_for_each
@@ -34,7 +34,7 @@ class Images:
         }
         self.facts: dict[str, ImageFacts] = {}
 
-    async def read(self, wanted: Wanted) -> None:
+    async def read(self, wanted: DesiredObjects) -> None:
         """Read the images of `wanted` into `facts`. A tag that the stack already runs resolves to the running
         digest.
         """

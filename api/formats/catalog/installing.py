@@ -16,7 +16,7 @@ from api.admission.host_access.data import STACK_RECORDS
 from api.deploy_engine.clones import adapt_to_clone
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_store import load_settings
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.catalog.adapting import adapt
 from api.formats.catalog.backups import plan_backups
@@ -46,16 +46,16 @@ from api.formats.catalog.sources import Catalog, list_sources
 from api.formats.catalog.templates import Template, list_templates
 from api.formats.catalog.upgrading import find_newer_images
 from api.formats.catalog.values import Values, is_within
-from api.formats.catalog.wishes import list_logins, list_wants
+from api.formats.catalog.wishes import list_logins, list_requirements
 from api.formats.compose.deploying import StackBody, deploy_project
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_variables import load_variables, plan_variables
-from api.formats.compose.translation import list_present, translate_stack
-from api.formats.helm.releases import SEE_VALUES
+from api.formats.compose.translation import list_existing_objects, translate_stack
+from api.formats.helm.releases import VIEW_VALUES_PERMISSION
 from api.http.errors import ApiError, Conflict, InvalidRequest, translate, translate_refusal
 from api.specs.side_by_side import run_for_each
-from api.specs.stored_inputs import rely_on
+from api.specs.stored_inputs import limit_to_author_permissions
 from api.views.stack import has_members, list_stack_names
 from consensus.log.features import CATALOG
 from consensus.model.expansion import TooLarge
@@ -64,11 +64,11 @@ from consensus.model.namespace import name_from
 from consensus.model.secret_references import REFERENCE
 from consensus.outcomes import refuse_level
 from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.rights.access import SEE_ENV
+from consensus.rights.access import VIEW_ENV
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
-_SENT = "folder"
+_INLINE_SOURCE = "folder"
 """The source name of a template that was sent with the request."""
 
 
@@ -76,7 +76,7 @@ class _Project(Struct, frozen=True):
     """A parsed compose project, with the objects that it describes."""
 
     read: ComposeAnswer
-    wanted: Wanted
+    wanted: DesiredObjects
 
 
 async def describe_template(call: Call, template: Template) -> TemplateDetail:
@@ -96,17 +96,17 @@ async def describe_template(call: Call, template: Template) -> TemplateDetail:
         variables=list(values.variables.values()),
         images={name: app.image for name, app in wanted.apps.items()},
         ports=list_published(layout),
-        wants=list_wants(call.state, stack, wanted),
+        wants=list_requirements(call.state, stack, wanted),
     )
 
 
 async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     """Install or update a template with the user's permissions, or plan that in a dry run. Raises ApiError."""
     if body.name is not None:
-        call.identity.authorise_in(SEE_ENV, body.name)
+        call.identity.authorise_in(VIEW_ENV, body.name)
     if call.state.feature_level < CATALOG:
         raise translate_refusal(refuse_level(call.state.feature_level, CATALOG))
-    template, stack, record = await _choose(call, body)
+    template, stack, record = await _resolve_template(call, body)
     # Check again after each await, because another user may write between two reads.
     _rely_on_records(call, stack)
     own = await _load_own_files(call, stack, record)
@@ -121,7 +121,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     try:
         layout, upstream = await trio.to_thread.run_sync(_render, state, template, values)
     except InvalidRequest as error:
-        raise InvalidRequest(error.message + await _suggest_others(call, template)) from None
+        raise InvalidRequest(error.message + await _suggest_other_sources(call, template)) from None
     _check_values(body.values, values)
     answer = InstallationAnswer(
         name=stack, message="Nothing was changed", template=template.item, revision=template.revision
@@ -134,7 +134,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
 
     images, is_new = Images(call, stack), not _has_content(state, stack)
     await images.read(upstream)
-    with _naming(template, BrokenTemplate):
+    with _template_errors(template, BrokenTemplate):
         record = await trio.to_thread.run_sync(
             partial(adapt, state, stack, layout, upstream, images=images, body=body, record=record, is_new=is_new)
         )
@@ -150,7 +150,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     )
     secret_values = {**values.secret, **dict(settings.secret_variables)}
     project = await trio.to_thread.run_sync(
-        _read, state, stack, files, list_present(state, stack), settings.file_variables, secret_values
+        _read, state, stack, files, list_existing_objects(state, stack), settings.file_variables, secret_values
     )
     # Report only problems that are in both the template and the merged project, not those that the user fixed or added.
     problems = await trio.to_thread.run_sync(list_problems, upstream, values, layout.hints)
@@ -200,7 +200,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         addresses=sorted({each.address for each in routes}, key=lambda text: (f"//{domain}/" not in text, len(text))),
         logins=list(_describe_logins(call, project.wanted, known, is_made=own is not None or not body.dry_run)),
         instructions=template.instructions,
-        wants=list_wants(state, stack, project.wanted),
+        wants=list_requirements(state, stack, project.wanted),
         protection=[
             *describe_copies(volumes, may_get_copies=record.protect is None),
             *describe_losses(project.wanted, volumes),
@@ -221,7 +221,7 @@ async def list_installed(call: Call, *, refresh: bool) -> TemplateStacksAnswer:
     """List the stacks installed from templates that the user may deploy. `refresh` bypasses cached lookups."""
     templates = await call.services.get_shared(Catalog).list_templates(call, fetches=False)
     offered, stacks, warnings = {each.item.id: each for each in templates}, [], []
-    for name in filter(call.identity.reach(SEE_ENV).holds, list_stack_names(call.state)):
+    for name in filter(call.identity.reach(VIEW_ENV).holds, list_stack_names(call.state)):
         try:
             if (record := load_record(call, name)) is None:
                 continue
@@ -243,7 +243,7 @@ async def list_installed(call: Call, *, refresh: bool) -> TemplateStacksAnswer:
     return TemplateStacksAnswer(stacks, sorted(warnings))
 
 
-async def _choose(call: Call, body: TemplateInstallBody) -> tuple[Template, str, Record | None]:
+async def _resolve_template(call: Call, body: TemplateInstallBody) -> tuple[Template, str, Record | None]:
     """Return the requested template, the stack's name, and the stack's record. Raises ApiError."""
     if (body.template_files is None) == (body.template is None):
         raise InvalidRequest("template: expected either the name of a template or `template_files`")
@@ -251,21 +251,21 @@ async def _choose(call: Call, body: TemplateInstallBody) -> tuple[Template, str,
     if body.template_files is None:
         template = await catalog.find_template(call, body.template or "")
     else:
-        sent = await trio.to_thread.run_sync(list_templates, _SENT, body.template_files)
+        sent = await trio.to_thread.run_sync(list_templates, _INLINE_SOURCE, body.template_files)
         if len(sent) != 1:
             raise InvalidRequest(
                 f"template_files: expected one template, NAME.yaml or NAME/template.toml, got {len(sent)}"
             )
         template = sent[0]
     stack = body.name or _name_stack(template)
-    call.identity.authorise_in(SEE_ENV, stack)
+    call.identity.authorise_in(VIEW_ENV, stack)
     record = load_record(call, stack)
     if record is not None and record.template != template.item.id:
         source, _, name = record.template.partition("/")
-        if body.template == name and source != _SENT:
+        if body.template == name and source != _INLINE_SOURCE:
             # Use the recorded source, since another source may have added a template with that name since.
             template = await catalog.find_template(call, record.template)
-        elif name != template.item.name or _SENT not in (source, template.item.source):
+        elif name != template.item.name or _INLINE_SOURCE not in (source, template.item.source):
             if _has_content(call.state, stack):
                 raise Conflict(f"name: stack {stack!r} or its data is from template {record.template}: choose another")
             record = None
@@ -274,7 +274,7 @@ async def _choose(call: Call, body: TemplateInstallBody) -> tuple[Template, str,
     return template, stack, record
 
 
-async def _suggest_others(call: Call, template: Template) -> str:
+async def _suggest_other_sources(call: Call, template: Template) -> str:
     """Return a hint that suggests same-named templates from other sources, or "" if there are none."""
     known = (each.item for each in await call.services.get_shared(Catalog).list_templates(call, fetches=False))
     others = [each.id for each in known if each.name == template.item.name and each != template.item]
@@ -298,7 +298,7 @@ async def _load_own_files(call: Call, stack: str, record: Record | None) -> Comp
 
 def _rely_on_records(call: Call, stack: str) -> None:
     for name in STACK_RECORDS:
-        rely_on(call, find_secret(call.state, stack, name), stack)
+        limit_to_author_permissions(call, find_secret(call.state, stack, name), stack)
 
 
 def _has_content(state: State, stack: str) -> bool:
@@ -343,7 +343,7 @@ def _warn_of_new_values(values: Values, record: Record, stored: Mapping[str, str
 
 
 @contextmanager
-def _naming(template: Template, *kinds: type[Exception]) -> Iterator[None]:
+def _template_errors(template: Template, *kinds: type[Exception]) -> Iterator[None]:
     """Re-raise errors of the given `kinds` as an InvalidRequest that names the template."""
     try:
         yield
@@ -352,7 +352,7 @@ def _naming(template: Template, *kinds: type[Exception]) -> Iterator[None]:
 
 
 @contextmanager
-def _suggesting_ports(state: State, stack: str, wanted: Wanted) -> Iterator[None]:
+def _suggesting_ports(state: State, stack: str, wanted: DesiredObjects) -> Iterator[None]:
     try:
         yield
     except* Conflict as errors:
@@ -362,9 +362,9 @@ def _suggesting_ports(state: State, stack: str, wanted: Wanted) -> Iterator[None
         raise Conflict(f"{translate(errors).message}; {advice}") from None
 
 
-def _render(state: State, template: Template, values: Values) -> tuple[Layout, Wanted]:
+def _render(state: State, template: Template, values: Values) -> tuple[Layout, DesiredObjects]:
     """Render the template's unmodified project. This blocks. Raises InvalidRequest."""
-    with _naming(template, BrokenTemplate, InvalidRequest, TooLarge):
+    with _template_errors(template, BrokenTemplate, InvalidRequest, TooLarge):
         layout = template.lay_out(values)
         return layout, _read(state, values.stack, layout.write(), {}).wanted
 
@@ -383,8 +383,8 @@ def _read(
     return _Project(read, translate_stack(state, read.compose, stack, secret_values=secret_values))
 
 
-def _describe_logins(call: Call, wanted: Wanted, known: Values, *, is_made: bool) -> Iterator[TemplateLogin]:
-    may_read = call.identity.reach(SEE_VALUES).holds(known.stack)
+def _describe_logins(call: Call, wanted: DesiredObjects, known: Values, *, is_made: bool) -> Iterator[TemplateLogin]:
+    may_read = call.identity.reach(VIEW_VALUES_PERMISSION).holds(known.stack)
     for service, name, text in list_logins(wanted):
         value = known.reveal(text) if may_read else text
         yield TemplateLogin(service, name, value if is_made and not REFERENCE.search(value) else None)

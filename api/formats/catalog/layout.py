@@ -24,7 +24,7 @@ from consensus.model.expansion import Allowance, TooLarge, get_allowance, limit_
 T = TypeVar("T")
 Service = dict[str, Any]
 _VALUES_PER_MOUNT = 20
-_BARE = re.compile(r"true|false|0|[1-9][0-9]{0,8}")
+_UNQUOTED_TEXT = re.compile(r"true|false|0|[1-9][0-9]{0,8}")
 """Matches strings that need no quotes, because docker compose reads them the same way with or without."""
 
 
@@ -32,7 +32,7 @@ class BrokenTemplate(Exception):
     """The template cannot be converted into a compose project. The message gives the reason."""
 
 
-class About(Struct, frozen=True, kw_only=True):
+class TemplateMetadata(Struct, frozen=True, kw_only=True):
     """A template's own metadata. `is_ignored` is true if its original platform does not offer it."""
 
     title: str = ""
@@ -44,7 +44,7 @@ class About(Struct, frozen=True, kw_only=True):
     is_ignored: bool = False
 
 
-class Guess(Struct, frozen=True):
+class GuessedPort(Struct, frozen=True):
     """A route that specifies no port, at index `position` among a service's routes.
 
     `has_evidence` says whether the template suggests a port.
@@ -83,7 +83,7 @@ class Layout:
         self._files: dict[str, LocalFile] = {}
         self.routes: dict[tuple[str, str], str] = {}
         self.hints: dict[str, str] = {}
-        self.guesses: list[Guess] = []
+        self.guesses: list[GuessedPort] = []
         self.warnings: list[str] = []
         self._allowance = Allowance("variables")
 
@@ -125,14 +125,14 @@ class Layout:
     ) -> None:
         """Route a domain and path to a service, unless an earlier route already has them.
 
-        Without `port`, the route uses `likely_port` until the image's port is known; see `Guess`.
+        Without `port`, the route uses `likely_port` until the image's port is known; see `GuessedPort`.
         """
         path = path.rstrip("/")
         if (host, path) not in self.routes:
             extension = self.get_extension(service)
             routes = expect(extension.get("routes") or [], list[Any], f"services.{service}.{EXTENSION}.routes")
             if not port:
-                self.guesses.append(Guess(service, len(routes), has_evidence))
+                self.guesses.append(GuessedPort(service, len(routes), has_evidence))
             self.routes[host, path] = port = port or likely_port or str(ASSUMED_PORT)
             spend(size=len(host) + len(path) + len(port), values=1 + len(routes) // 10)
             # Do not put the defaults last, or an update could append them to a route that the user has replaced.
@@ -248,7 +248,7 @@ class _Dumper(yaml.SafeDumper):
 
 
 def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
-    kind = ("int" if text.isdigit() else "bool") if _BARE.fullmatch(text) else "str"
+    kind = ("int" if text.isdigit() else "bool") if _UNQUOTED_TEXT.fullmatch(text) else "str"
     return dumper.represent_scalar(f"tag:yaml.org,2002:{kind}", text, style="|" if "\n" in text else None)
 
 

@@ -80,7 +80,7 @@ class Logos:
             files = await trio.to_thread.run_sync(unpack_files, source)
             if source.is_public_repository:
                 with tempfile.TemporaryDirectory(prefix="hivemind-catalog-") as name:
-                    await Repository(source.url, "", self._deps.urls).check_out_parts(
+                    await Repository(source.url, "", self._deps.urls).check_out_sparse(
                         source.commit, Path(name), PATTERNS
                     )
                     await trio.to_thread.run_sync(archive.write, _read_checkout(Path(name), files))

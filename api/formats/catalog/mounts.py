@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.catalog.images import Facts
 from api.formats.catalog.layout import Layout, split_mount
 from api.formats.catalog.servers import Server, find_server, is_below
@@ -48,11 +48,11 @@ class Storage(Struct, frozen=True, kw_only=True):
     anonymous: list[str] = []
 
 
-def map_storage(wanted: Wanted, facts: Facts) -> dict[str, Storage]:
+def map_storage(wanted: DesiredObjects, facts: Facts) -> dict[str, Storage]:
     return {name: _find_storage(app, wanted, facts.get(app.image, ImageFacts())) for name, app in wanted.apps.items()}
 
 
-def _find_storage(app: AppSpec, wanted: Wanted, image: ImageFacts) -> Storage:
+def _find_storage(app: AppSpec, wanted: DesiredObjects, image: ImageFacts) -> Storage:
     # Only search `.conf` and `.cnf` files, because scripts also mention other directories, such as backup directories.
     names = (each.name for each in app.configs if each.path("config").endswith((".conf", ".cnf")))
     configs = (wanted.configs[name].content or "" for name in names if name in wanted.configs)
@@ -111,7 +111,7 @@ def correct_mounts(layout: Layout, corrections: Corrections) -> list[str]:
     return warnings
 
 
-def warn_of_storage(wanted: Wanted, storage: Mapping[str, Storage]) -> Iterator[str]:
+def warn_of_storage(wanted: DesiredObjects, storage: Mapping[str, Storage]) -> Iterator[str]:
     """Yield a warning for each service whose data is, or may be, outside the replicated and backed-up volumes."""
     for name, each in storage.items():
         app, server = wanted.apps[name], each.server
@@ -130,7 +130,7 @@ def warn_of_storage(wanted: Wanted, storage: Mapping[str, Storage]) -> Iterator[
             )
 
 
-def warn_of_moved_data(running: Mapping[str, AppSpec], wanted: Wanted, facts: Facts) -> Iterator[str]:
+def warn_of_moved_data(running: Mapping[str, AppSpec], wanted: DesiredObjects, facts: Facts) -> Iterator[str]:
     """Yield a warning for each database server whose data directory an update would move away from its data.
 
     This happens, for example, when a new version of the template corrects a mount path.

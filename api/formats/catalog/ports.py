@@ -9,7 +9,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.catalog.layout import Layout
 from api.http.errors import InvalidRequest
 from consensus.store.state import State
@@ -65,14 +65,14 @@ def remap_ports(layout: Layout, ports: Mapping[str, int]) -> None:
         entries[position] = entries[position] | {"published": text} if isinstance(entries[position], dict) else text
 
 
-def has_taken_port(state: State, stack: str, wanted: Wanted) -> bool:
+def has_taken_port(state: State, stack: str, wanted: DesiredObjects) -> bool:
     """Return whether an app outside the stack already publishes a port that the stack needs."""
     ports = (port.published for app in wanted.apps.values() for port in app.ports)
     owners = (state.find_publisher(port) for port in ports if port is not None)
     return any(state.apps[owner].spec.namespace != stack for owner in owners if owner is not None)
 
 
-def warn_of_old_ports(wanted: Wanted, ports: Mapping[str, int]) -> Iterator[str]:
+def warn_of_old_ports(wanted: DesiredObjects, ports: Mapping[str, int]) -> Iterator[str]:
     """Yield a warning for each remapped port whose old number still appears in environment variables.
 
     Some apps tell their clients which port to connect to, as Gitea does in its clone URLs.

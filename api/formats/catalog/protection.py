@@ -11,12 +11,12 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct
 
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.catalog.layout import Layout
 from api.formats.catalog.mounts import Storage
-from api.formats.compose.databases import list_plain_servers
+from api.formats.compose.databases import list_unmanaged_postgres_apps
 from consensus.model.app_spec import AppSpec
-from consensus.model.volume_group import LEAST_NODES_TO_FENCE, VolumePolicy
+from consensus.model.volume_group import MIN_NODES_TO_FENCE, VolumePolicy
 from consensus.queries.copy_records import is_member
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.update_snapshots import get_snapshot_limit
@@ -57,14 +57,14 @@ class PlannedVolume(Struct, frozen=True, kw_only=True):
 
 def can_protect(state: State, stack: str) -> bool:
     """Return whether enough nodes can hold volume replicas to allow automatic failover."""
-    return count_pool_hosts(state, stack) >= LEAST_NODES_TO_FENCE
+    return count_pool_hosts(state, stack) >= MIN_NODES_TO_FENCE
 
 
 def has_replicas(state: State, stack: str) -> bool:
     return any(find_policy(state, key).copies > 1 for key in list_keys(state, "volumes", stack))
 
 
-def add_volume_default(layout: Layout, wanted: Wanted, field: str, value: str) -> None:
+def add_volume_default(layout: Layout, wanted: DesiredObjects, field: str, value: str) -> None:
     """Add a default setting for all volumes to `layout`, if the project has any local volume.
 
     `wanted` holds the objects that `layout` translates to. Raises BrokenTemplate.
@@ -73,20 +73,22 @@ def add_volume_default(layout: Layout, wanted: Wanted, field: str, value: str) -
         layout.get_extension().setdefault(field, value)
 
 
-def add_databases(layout: Layout, wanted: Wanted, eligible: Collection[str]) -> None:
+def add_databases(layout: Layout, wanted: DesiredObjects, eligible: Collection[str]) -> None:
     """Turn the PostgreSQL servers among the `eligible` services into managed databases.
 
     Raises BrokenTemplate.
     """
-    servers = set(list_plain_servers(wanted.apps, wanted.volumes)).intersection(eligible)
+    servers = set(list_unmanaged_postgres_apps(wanted.apps, wanted.volumes)).intersection(eligible)
     for name in layout.services:
         if name.lower() in servers:
             layout.get_extension(name).setdefault("database", "postgres")
 
 
-def plan_volumes(state: State, stack: str, wanted: Wanted, storage: Mapping[str, Storage]) -> dict[str, PlannedVolume]:
+def plan_volumes(
+    state: State, stack: str, wanted: DesiredObjects, storage: Mapping[str, Storage]
+) -> dict[str, PlannedVolume]:
     homes, hosts, planned = map_namespaces(state, "volumes"), count_pool_hosts(state, stack), {}
-    can_fence = sum(is_member(state, node_id) for node_id in state.nodes) >= LEAST_NODES_TO_FENCE
+    can_fence = sum(is_member(state, node_id) for node_id in state.nodes) >= MIN_NODES_TO_FENCE
     for name, declared in wanted.volumes.items():
         key = find_or_make_key(homes, stack, name)
         volume, policy = state.volumes.get(key, declared), find_policy(state, key)
@@ -125,13 +127,13 @@ def describe_copies(volumes: Mapping[str, PlannedVolume], *, may_get_copies: boo
     for database in filter(None, (each.database for each in copied.values())):
         yield f"{database} confirms each commit on a second node, so none is lost. Each waits for that node's disk."
     if alone := [name for name in volumes if name not in copied]:
-        advice = f" With {LEAST_NODES_TO_FENCE} nodes, installing again adds replicas." if may_get_copies else ""
+        advice = f" With {MIN_NODES_TO_FENCE} nodes, installing again adds replicas." if may_get_copies else ""
         if all(volumes[name].is_pooled and volumes[name].policy.awaits_replica for name in alone):
-            advice = f" With {LEAST_NODES_TO_FENCE} nodes, replicas are added automatically if there is room."
+            advice = f" With {MIN_NODES_TO_FENCE} nodes, replicas are added automatically if there is room."
         yield f"This install creates no replica of {_list_volumes(alone)} on another node.{advice}"
 
 
-def describe_losses(wanted: Wanted, volumes: Mapping[str, PlannedVolume]) -> Iterator[str]:
+def describe_losses(wanted: DesiredObjects, volumes: Mapping[str, PlannedVolume]) -> Iterator[str]:
     """Yield sentences that explain which writes a failover can lose, and how durable responses prevent that.
 
     With durable responses, the reply to an HTTP write is delayed until the written data is replicated.
@@ -165,7 +167,7 @@ def describe_pool(state: State, volumes: Mapping[str, PlannedVolume]) -> Iterato
         yield f"No storage pool holds {_list_volumes(plain)}, so updates and backups get no snapshots."
 
 
-def describe_unprotected(wanted: Wanted, storage: Mapping[str, Storage]) -> Iterator[str]:
+def describe_unprotected(wanted: DesiredObjects, storage: Mapping[str, Storage]) -> Iterator[str]:
     """Yield a sentence for each service that writes outside the stack's local volumes."""
     for name, app in wanted.apps.items():
         remote = (each for each in app.volumes if getattr(wanted.volumes.get(each.name), "type", "") != "local")

@@ -48,7 +48,7 @@ class Server(Struct, frozen=True):
     declares_root: bool = True
 
 
-class _Kind(Struct, frozen=True):
+class _ServerPattern(Struct, frozen=True):
     """The regular expressions that recognise one kind of database server.
 
     They match the last part of the image name, the server's executable, and the option that sets its data directory.
@@ -61,21 +61,23 @@ class _Kind(Struct, frozen=True):
 
 
 _KINDS = (
-    _Kind(
+    _ServerPattern(
         POSTGRES_IMAGES.pattern,
         "postgres",
         r"data[_-]directory|-D(?! */etc/)",
         Server(f"{_POSTGRES_HOME}/data", f"{_POSTGRES_HOME}/data", "postgres"),
     ),
-    _Kind(
+    _ServerPattern(
         "mysql|mariadb|percona(-server)?",
         "(mysql|mariadb)d(.safe)?",
         "datadir",
         Server("/var/lib/mysql", "/var/lib/mysql", "mysql"),
     ),
-    _Kind("redis|valkey", "(redis|valkey)-server", "dir", Server("/data", "/data", "redis")),
-    _Kind("mongo(db)?", "mongod", "db[pP]ath", Server("/data/db", "/data/db")),
-    _Kind("clickhouse(-server)?", "clickhouse-server", "path", Server("/var/lib/clickhouse", "/var/lib/clickhouse")),
+    _ServerPattern("redis|valkey", "(redis|valkey)-server", "dir", Server("/data", "/data", "redis")),
+    _ServerPattern("mongo(db)?", "mongod", "db[pP]ath", Server("/data/db", "/data/db")),
+    _ServerPattern(
+        "clickhouse(-server)?", "clickhouse-server", "path", Server("/var/lib/clickhouse", "/var/lib/clickhouse")
+    ),
 )
 _VENDORS = {
     "linuxserver/mariadb": Server("/config/databases", "/config", "mysql"),

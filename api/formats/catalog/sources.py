@@ -34,12 +34,12 @@ from consensus.model.pipeline import is_ref
 from consensus.model.secret import SecretUnavailable
 from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.names import find_key
 from runtime.pipelines.checkout import RefMissing, Repository
 from runtime.pipelines.git_urls import CheckoutFailed, check_url
 
-_MOST_PACKED_BYTES = 2 << 20
+_MAX_PACKED_BYTES = 2 << 20
 """The maximum compressed size of a source. For comparison, the public collections are 170 and 310 KB."""
 _RETRY_S = 300.0
 """The delay before a failed fetch is retried.
@@ -62,7 +62,7 @@ class Catalog:
             async with self._fetching, trio.open_nursery() as nursery:
                 for source in list_sources(call):
                     if not source.files and only in ("", source.name):
-                        nursery.start_soon(self._fetch_first, call, source)
+                        nursery.start_soon(self._fetch_initial, call, source)
         sources, found = [source for source in list_sources(call) if source.files], []
         self._templates = {each.name: self._templates[each.name] for each in sources if each.name in self._templates}
         for source in (each for each in sources if only in ("", each.name)):
@@ -92,7 +92,7 @@ class Catalog:
         hint = f"similar ones are {', '.join(similar)}" if similar else "`hivemind catalog search` lists them"
         raise NotFound("; ".join([f"there is no template {reference!r}", hint, *self.list_warnings(call)]))
 
-    async def _fetch_first(self, call: Call, source: CatalogSource) -> None:
+    async def _fetch_initial(self, call: Call, source: CatalogSource) -> None:
         failed = self._failures.get(source.name)
         if failed is not None and trio.current_time() < failed[0]:
             return
@@ -162,10 +162,10 @@ async def read_source(
     if files is None:
         try:
             check_url(source.url, ["https"])
-            repository = Repository(source.url, _open_login(call, source.repository_secret), call.deps.urls)
+            repository = Repository(source.url, _read_credentials(call, source.repository_secret), call.deps.urls)
             patterns = PATTERNS if source.is_public_repository else (*PATTERNS, *logo_files.PATTERNS)
             with tempfile.TemporaryDirectory(prefix="hivemind-catalog-") as folder:
-                commit = await repository.check_out_parts(source.branch or "HEAD", Path(folder), patterns)
+                commit = await repository.check_out_sparse(source.branch or "HEAD", Path(folder), patterns)
                 files = await trio.to_thread.run_sync(read_templates, Path(folder), source.name)
                 if not source.is_public_repository:
                     files = await trio.to_thread.run_sync(logo_files.embed_logos, Path(folder), files)
@@ -178,11 +178,11 @@ async def read_source(
     return replace(source, commit=commit, licence=name_licence(files), read_at_s=call.now_s, files=packed), templates
 
 
-def _open_login(call: Call, secret: str) -> str:
+def _read_credentials(call: Call, secret: str) -> str:
     if not secret:
         return ""
     namespace, name = split(secret)
-    call.identity.authorise_in(Need(Access.OPERATE, "secrets:read"), namespace or DEFAULT)
+    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "secrets:read"), namespace or DEFAULT)
     key = find_key(map_namespaces(call.state, "secrets"), namespace or DEFAULT, name)
     if key is None:
         raise InvalidRequest(f"repository_secret: there is no secret {secret!r}")
@@ -194,8 +194,8 @@ def _open_login(call: Call, secret: str) -> str:
 
 def _pack(files: Mapping[str, str], field: str) -> bytes:
     data = msgspec.msgpack.encode(files)
-    if len(data) > MAX_SOURCE_BYTES or len(packed := zstandard.compress(data, 9)) > _MOST_PACKED_BYTES:
-        limits = f"{MAX_SOURCE_BYTES >> 20} MiB of templates, and {_MOST_PACKED_BYTES >> 20} MiB when compressed"
+    if len(data) > MAX_SOURCE_BYTES or len(packed := zstandard.compress(data, 9)) > _MAX_PACKED_BYTES:
+        limits = f"{MAX_SOURCE_BYTES >> 20} MiB of templates, and {_MAX_PACKED_BYTES >> 20} MiB when compressed"
         raise InvalidRequest(f"{field}: expected at most {limits}")
     return packed
 

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from api.formats.catalog import coolify, dokploy
 from api.formats.catalog.folders import INSTRUCTIONS, LICENCE, META, SETTINGS, UNREADABLE
-from api.formats.catalog.layout import About, BrokenTemplate, Layout
+from api.formats.catalog.layout import BrokenTemplate, Layout, TemplateMetadata
 from api.formats.catalog.model import TemplateItem
 from api.formats.catalog.values import Values
 from consensus.model.expansion import TooLarge, limit_document
@@ -49,9 +49,9 @@ class Template(Struct, frozen=True, kw_only=True):
         try:
             with limit_document("variables, generated values and files"):
                 if SETTINGS in self.files:
-                    layout = dokploy.lay_out(self.files, values)
+                    layout = dokploy.build_layout(self.files, values)
                 else:
-                    layout = coolify.lay_out(*next(iter(self.files.items())), values)
+                    layout = coolify.build_layout(*next(iter(self.files.items())), values)
                 layout.finish()
         except TooLarge as error:
             raise BrokenTemplate(f"it has {error}") from None
@@ -68,7 +68,7 @@ def list_templates(source: str, files: Mapping[str, str]) -> list[Template]:
         elif not file and name.endswith(".yaml") and f"{name[:-5]}/{SETTINGS}" not in files:
             grouped[name[:-5]] = {name: text}
     licence = name_licence(files)
-    return [_describe(source, name, each, licence) for name, each in grouped.items()]
+    return [_parse_template(source, name, each, licence) for name, each in grouped.items()]
 
 
 def name_licence(files: Mapping[str, str]) -> str:
@@ -87,8 +87,8 @@ def clean_line(text: str, longest: int) -> str:
     return (line if line.isprintable() else "".join(filter(str.isprintable, line)))[:longest]
 
 
-def _describe(source: str, name: str, files: Mapping[str, str], licence: str) -> Template:
-    about, problem = About(), ""
+def _parse_template(source: str, name: str, files: Mapping[str, str], licence: str) -> Template:
+    about, problem = TemplateMetadata(), ""
     try:
         for file, text in files.items():
             if text.startswith(UNREADABLE):

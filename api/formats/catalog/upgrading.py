@@ -12,7 +12,7 @@ from msgspec.structs import asdict, replace
 from api.deploy_engine.changes import as_request
 from api.deploy_engine.deploying import check_request, commit, prepare
 from api.deploy_engine.submission import Submission, replanning
-from api.deploy_engine.wanted import Owner, Wanted
+from api.deploy_engine.wanted import DesiredObjects, Owner
 from api.deps import Deps, ImageUnresolved
 from api.dispatch.call import Call
 from api.formats.catalog.model import NewerImage, TemplateUpgradeAnswer, TemplateUpgradeBody
@@ -23,13 +23,13 @@ from api.specs.image_pins import list_unresolved_images, unpin
 from api.specs.kept_images import RunningImages, is_from_catalog
 from api.specs.side_by_side import run_for_each
 from api.views.stack import apps_by_stack
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.image import ImageFound
-from consensus.model.image_pin import map_tags, replace_digests
+from consensus.model.image_pin import digests_by_image, replace_digests
 from consensus.model.namespace import short
 from consensus.model.stack_deploy import DeploySource
-from consensus.rights.access import SEE_ENV
+from consensus.rights.access import VIEW_ENV
 from consensus.store.state import State
 
 CACHE_S = 6 * 3600.0
@@ -53,7 +53,7 @@ class _Lookup(Struct, frozen=True):
     expires_at_s: float
 
 
-class _Lookups:
+class _LookupCache:
     """This node's cache of the most recent registry lookup for each stack."""
 
     def __init__(self, deps: Deps) -> None:
@@ -63,7 +63,7 @@ class _Lookups:
 
     async def look_up(self, call: Call, stack: str, specs: Sequence[AppSpec], *, refresh: bool) -> _Lookup:
         state, now_s = call.state, call.now_s
-        running = frozenset(pair for spec in specs for pair in _map_running(spec).items())
+        running = frozenset(pair for spec in specs for pair in _map_running_digests(spec).items())
         known = self._known.get(stack)
         if not refresh and known is not None and known.running == running and now_s < known.expires_at_s:
             return known
@@ -76,7 +76,7 @@ class _Lookups:
             except ImageUnresolved as error:
                 problems.append(f"cannot check {tag} for a newer image: {error}")
             for spec in specs if tag in found else ():
-                old = _map_running(spec).get(tag)
+                old = _map_running_digests(spec).get(tag)
                 if old and await is_identical(self._compare, state, spec, tag, old, found[tag].digest):
                     identical.add((spec.name, tag))
 
@@ -90,7 +90,7 @@ class _Lookups:
 async def find_newer_images(call: Call, stack: str, *, refresh: bool) -> tuple[list[NewerImage], list[str]]:
     """Return the newer images available for a stack, and warnings about tags that could not be checked."""
     specs = _list_specs(call.state, stack)
-    lookup = await call.services.get_shared(_Lookups).look_up(call, stack, specs, refresh=refresh)
+    lookup = await call.services.get_shared(_LookupCache).look_up(call, stack, specs, refresh=refresh)
     return _compare(call.state, specs, lookup), lookup.problems
 
 
@@ -99,7 +99,7 @@ async def upgrade(call: Call, body: TemplateUpgradeBody) -> TemplateUpgradeAnswe
 
     This does not read the template, and changes no settings. Raises ApiError.
     """
-    call.identity.authorise_in(SEE_ENV, body.name)
+    call.identity.authorise_in(VIEW_ENV, body.name)
     return await replanning(call, body.name, lambda: _upgrade_once(call, body))
 
 
@@ -109,7 +109,7 @@ async def _upgrade_once(call: Call, body: TemplateUpgradeBody) -> TemplateUpgrad
         raise NotFound(f"name: there is no stack {stack!r}")
     if not is_from_catalog(call.state, specs[0]):
         raise Conflict(f"name: stack {stack!r} is not from a template; use `hivemind stack deploy --pull always`")
-    lookup = await call.services.get_shared(_Lookups).look_up(call, stack, specs, refresh=True)
+    lookup = await call.services.get_shared(_LookupCache).look_up(call, stack, specs, refresh=True)
     if lookup.problems and any(digest and tag not in lookup.found for tag, digest in lookup.running):
         # Refuse a partial upgrade, because the images of one application often only work in matching versions. Unpinned
         # images are exempt, since they may exist only locally.
@@ -142,7 +142,7 @@ async def _upgrade_once(call: Call, body: TemplateUpgradeBody) -> TemplateUpgrad
         return {name: replace_digests(spec, found) if name in services else spec for name, spec in specs.items()}
 
     source = replace(rendering.source, apps=renew(rendering.source.apps))
-    wanted = Wanted(apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(apps), notes=(), pins=True)
+    wanted = DesiredObjects(apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(apps), notes=(), pins=True)
     wanted = replace(wanted, rendering=replace(rendering, source=source, apps=renew(rendering.apps)))
     plan, of_images = await prepare(call, stack, wanted, seen, owner=owner, dry_run=body.dry_run, submission=submission)
     done = await commit(call, plan, of_images, {}, owner=owner, submission=submission, dry_run=body.dry_run)
@@ -150,12 +150,12 @@ async def _upgrade_once(call: Call, body: TemplateUpgradeBody) -> TemplateUpgrad
 
 
 def _list_specs(state: State, stack: str) -> list[AppSpec]:
-    return [find_coming_spec(state, app) for app in apps_by_stack(state).get(stack, ())]
+    return [find_target_spec(state, app) for app in apps_by_stack(state).get(stack, ())]
 
 
-def _map_running(spec: AppSpec) -> dict[str, str]:
+def _map_running_digests(spec: AppSpec) -> dict[str, str]:
     """Return the running digest of each image tag in `spec` that a deploy would look up in a registry."""
-    return {tag: map_tags(spec)[tag].digest for tag in list_unresolved_images(unpin(spec))}
+    return {tag: digests_by_image(spec)[tag].digest for tag in list_unresolved_images(unpin(spec))}
 
 
 def _compare(state: State, specs: Sequence[AppSpec], lookup: _Lookup) -> list[NewerImage]:
@@ -169,7 +169,7 @@ def _compare(state: State, specs: Sequence[AppSpec], lookup: _Lookup) -> list[Ne
             was_rolled_back=running.is_rolled_back(found),
         )
         for spec in sorted(specs, key=lambda spec: spec.name)
-        for tag, digest in _map_running(spec).items()
+        for tag, digest in _map_running_digests(spec).items()
         if (found := lookup.found.get(tag)) is not None and found.digest != digest
         if (spec.name, tag) not in lookup.identical
     ]

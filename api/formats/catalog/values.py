@@ -12,9 +12,9 @@ from typing import Any
 import msgspec
 
 from api.formats.catalog.model import TemplateVariable
-from api.repeatable import RANDOM, branch
+from api.repeatable import RANDOM, branch_sequence
 from consensus.model.expansion import spend
-from consensus.model.secret_references import PREFIX, SHORTEST, expand
+from consensus.model.secret_references import MIN_SECRET_LENGTH, PREFIX, expand
 
 LETTERS = string.ascii_letters + string.digits
 LOWERCASE = string.ascii_lowercase + string.digits
@@ -76,8 +76,8 @@ class Values:
         """Return the text for a generated variable, calling `make` if the variable has no value yet."""
         self.variables[name] = TemplateVariable(name=name, is_generated=True, is_secret=is_secret)
         known = self._find(name, is_secret)
-        with branch(f"{self.stack}/{name}"):
-            return self._keep(name, make(), is_secret) if known is None else known
+        with branch_sequence(f"{self.stack}/{name}"):
+            return self._store(name, make(), is_secret) if known is None else known
 
     def choose(self, name: str, default: str, *, is_required: bool = False) -> str:
         """Return the text for a user-configurable variable: its given or stored value, or else `default`.
@@ -117,14 +117,14 @@ class Values:
     def _find(self, name: str, is_secret: bool) -> str | None:
         spend(size=len(name), values=_VALUES_PER_VARIABLE)
         if name in self._given:
-            return self._keep(name, self._given[name], is_secret)
+            return self._store(name, self._given[name], is_secret)
         key = _make_key(name)
         return f"$({PREFIX}{key})" if key in self.secret else self.plain.get(key)
 
-    def _keep(self, name: str, value: str, is_secret: bool) -> str:
+    def _store(self, name: str, value: str, is_secret: bool) -> str:
         spend(size=len(value))
         key = _make_key(name)
-        if is_secret and len(value) >= SHORTEST:
+        if is_secret and len(value) >= MIN_SECRET_LENGTH:
             self.plain.pop(key, None)
             self.secret[key] = value
             return f"$({PREFIX}{key})"

@@ -10,15 +10,15 @@ import re
 from collections.abc import Iterator
 
 from api.admission.host_access.fields import Finding, find_restricted
-from api.admission.host_access.values import Scene
-from api.deploy_engine.wanted import Wanted
+from api.admission.host_access.values import CheckContext
+from api.deploy_engine.wanted import DesiredObjects
 from consensus.model.mounts import BindMount
 from consensus.rights.reach import EVERYWHERE
 from consensus.store.state import State
 
-_ALL = "which gives it full control over its machine"
-_WORDS = {
-    "privileged": f"a privileged container, {_ALL}",
+_FULL_CONTROL_TEXT = "which gives it full control over its machine"
+_FIELD_DESCRIPTIONS = {
+    "privileged": f"a privileged container, {_FULL_CONTROL_TEXT}",
     "devices": "the device {item} of its machine",
     "gpus": "the graphics cards of its machine",
     "cap_add": "the Linux capability {item}, which ordinary containers lack",
@@ -28,13 +28,17 @@ _WORDS = {
     "ipc": "the shared memory of its machine",
 }
 _ACCOUNT = re.compile(r"(^|_)(USER_?(NAME)?|LOGIN|E?MAIL|PASS(WORD|WD)?|PIN)\Z|ADMIN_(TOKEN|SECRET|KEY)\Z")
-_FIRST = re.compile(r"ADMIN|ROOT|INIT|DEFAULT|FIRST|OWNER|SUPER|AUTH|LOGIN|DASHBOARD|WEB|UI_|^[A-Z0-9]*_?[A-Z]*\Z")
-_OF_SERVERS = re.compile(r"DB|DATABASE|SQL|POSTGRES|^PG(?!ADMIN)|REDIS|MONGO|SMTP|MAIL(ER)?_|S3|AMQP|LDAP|^SERVICE_")
+_INITIAL_ACCOUNT = re.compile(
+    r"ADMIN|ROOT|INIT|DEFAULT|FIRST|OWNER|SUPER|AUTH|LOGIN|DASHBOARD|WEB|UI_|^[A-Z0-9]*_?[A-Z]*\Z"
+)
+_BACKEND_CREDENTIAL = re.compile(
+    r"DB|DATABASE|SQL|POSTGRES|^PG(?!ADMIN)|REDIS|MONGO|SMTP|MAIL(ER)?_|S3|AMQP|LDAP|^SERVICE_"
+)
 
 
-def list_wants(state: State, stack: str, wanted: Wanted) -> list[str]:
+def list_requirements(state: State, stack: str, wanted: DesiredObjects) -> list[str]:
     """Return a sentence for each setting that needs an admin's permission, and for the host ports opened."""
-    scene, found = Scene(state, stack, EVERYWHERE), []
+    scene, found = CheckContext(state, stack, EVERYWHERE), []
     for name, app in wanted.apps.items():
         found += [f"{name} wants {_explain(finding)}." for finding in find_restricted(app, scene)]
         ports = [f"{port.host_port}/{port.protocol}" for port in app.ports if port.host_port]
@@ -53,15 +57,15 @@ def _explain(finding: Finding) -> str:
     if isinstance(bind := finding.item, BindMount):
         path = posixpath.normpath(bind.host_path)
         if path.endswith("docker.sock") or path in ("/run", "/var/run"):
-            return f"Docker's socket, {_ALL}"
+            return f"Docker's socket, {_FULL_CONTROL_TEXT}"
         what = "all files" if path == "/" else path
         return f"to read {what} of its machine" if bind.read_only else f"to read and change {what} of its machine"
-    if field in _WORDS:
-        return _WORDS[field].format(item=finding.item)
+    if field in _FIELD_DESCRIPTIONS:
+        return _FIELD_DESCRIPTIONS[field].format(item=finding.item)
     return f"a setting of `{field}` that needs an admin{f': {finding.reason}' if finding.reason else ''}"
 
 
-def list_logins(wanted: Wanted) -> Iterator[tuple[str, str, str]]:
+def list_logins(wanted: DesiredObjects) -> Iterator[tuple[str, str, str]]:
     """Yield `(service, name, value)` for each environment variable that looks like an app's initial login.
 
     Only apps that have a route are considered.
@@ -69,6 +73,8 @@ def list_logins(wanted: Wanted) -> Iterator[tuple[str, str, str]]:
     for service, app in wanted.apps.items():
         for name, text in app.env.items() if app.routes else ():
             upper = name.upper()
-            is_account = _ACCOUNT.search(upper) and _FIRST.search(upper) and not _OF_SERVERS.search(upper)
+            is_account = (
+                _ACCOUNT.search(upper) and _INITIAL_ACCOUNT.search(upper) and not _BACKEND_CREDENTIAL.search(upper)
+            )
             if is_account and text.lower() not in ("", "true", "false", "0", "1"):
                 yield service, name, text

@@ -15,21 +15,21 @@ import trio
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import Call
-from api.formats.compose.adoption_fields import Pair, list_differences
-from api.formats.compose.adoption_images import keep_images
-from api.formats.compose.adoption_neighbours import list_disconnections, note_stopped_neighbours
+from api.formats.compose.adoption_fields import ContainerPair, list_differences
+from api.formats.compose.adoption_images import pin_running_images
+from api.formats.compose.adoption_neighbours import list_disconnections, warn_about_stopped_neighbours
 from api.formats.compose.adoption_plan import (
-    Surroundings,
+    CopyPlanContext,
     describe_source,
     list_host_paths,
     list_hostnames,
     map_successors,
     plan_copies,
 )
-from api.formats.compose.adoption_search import survey_project
-from api.formats.compose.adoption_sharing import Use, list_uses, map_shared_paths
+from api.formats.compose.adoption_search import inspect_project
+from api.formats.compose.adoption_sharing import PathUse, list_uses, map_shared_paths
 from api.formats.compose.adoption_types import AdoptionCopy, AdoptionInputs, AdoptionPlan, AdoptionRequest
 from api.formats.compose.aliases import add_aliases
 from api.http.errors import Conflict, PermissionDenied, translate_refusal
@@ -40,7 +40,7 @@ from consensus.log.features import ADOPTED_PROJECTS, ADOPTIONS
 from consensus.model.adoption import AdoptedProject, Adoption
 from consensus.model.app_spec import AppSpec
 from consensus.model.data_paths import is_within
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.namespace import NAME_PATTERN, short
 from consensus.model.volume import Volume
 from consensus.outcomes import refuse_level
@@ -70,7 +70,7 @@ async def describe_inputs(call: Call, stack: str, directory: str, services: Coll
     Raises ApiError.
     """
     _authorise(call)
-    if (found := await survey_project(call, stack, directory, services)) is None:
+    if (found := await inspect_project(call, stack, directory, services)) is None:
         return AdoptionInputs()
     node_id, survey = found
     shared = await trio.to_thread.run_sync(map_shared_paths, survey, _list_uses(call.state, stack, node_id, survey))
@@ -81,8 +81,14 @@ async def describe_inputs(call: Call, stack: str, directory: str, services: Coll
 
 
 async def plan_adoption(
-    call: Call, stack: str, wanted: Wanted, request: AdoptionRequest | None, services: Collection[str], *, prune: bool
-) -> tuple[Wanted, Adoption | None]:
+    call: Call,
+    stack: str,
+    wanted: DesiredObjects,
+    request: AdoptionRequest | None,
+    services: Collection[str],
+    *,
+    prune: bool,
+) -> tuple[DesiredObjects, Adoption | None]:
     """Return the objects to deploy and the adoption plan, which is None if the project is already adopted.
 
     The returned objects include a note for each difference from the running project. `services` holds the service names
@@ -90,12 +96,12 @@ async def plan_adoption(
     """
     _authorise(call)
     options = request or AdoptionRequest()
-    if (found := await survey_project(call, stack, options.directory, services)) is None:
+    if (found := await inspect_project(call, stack, options.directory, services)) is None:
         note = Note("adopt", "ignored: the stack already has services, and no compose project of its name runs")
         return replace(wanted, notes=(*wanted.notes, note)), None
     (node_id, survey), state = found, call.state
     existing = {short(key): state.volumes[key] for key in list_keys(state, "volumes", stack)}
-    around = Surroundings(
+    around = CopyPlanContext(
         node_id=node_id,
         existing=existing,
         uses=_list_uses(state, stack, node_id, survey),
@@ -116,21 +122,23 @@ async def plan_adoption(
         raise Conflict(f"adopt: {reason}")
     wanted = wanted if project is None else add_aliases(wanted, project.aliases)
     notes = [
-        *_note_files(survey, options),
-        *_note_services(wanted, survey.containers, prune=prune),
-        *note_layer_data(wanted, survey),
-        *_note_present_data(wanted, adoption, existing),
-        *await trio.to_thread.run_sync(_note_connections, state, stack, node_id, wanted, survey, options),
-        *await trio.to_thread.run_sync(lambda: [*note_replicas(wanted, survey), *note_differences(wanted, survey)]),
+        *_list_missing_file_notes(survey, options),
+        *_list_unreplaced_container_notes(wanted, survey.containers, prune=prune),
+        *list_layer_data_notes(wanted, survey),
+        *_list_existing_data_notes(wanted, adoption, existing),
+        *await trio.to_thread.run_sync(_list_connection_notes, state, stack, node_id, wanted, survey, options),
+        *await trio.to_thread.run_sync(
+            lambda: [*list_replica_notes(wanted, survey), *list_difference_notes(wanted, survey)]
+        ),
     ]
     held = set(image_pins.pin_held_images(state, wanted.workloads, stack).resolved)
-    taken = held | await _list_registry_namesakes(call, stack, node_id, survey)
+    taken = held | await _list_images_also_in_registry(call, stack, node_id, survey)
     # An older client sends no `request`, and has built every service that has `build`.
-    wanted = keep_images(wanted, survey, taken, built=held if request is None else request.built_images)
+    wanted = pin_running_images(wanted, survey, taken, built=held if request is None else request.built_images)
     return replace(wanted, notes=(*wanted.notes, *dict.fromkeys(notes))), adoption
 
 
-def describe_plan(stack: str, wanted: Wanted, adoption: Adoption) -> AdoptionPlan:
+def describe_plan(stack: str, wanted: DesiredObjects, adoption: Adoption) -> AdoptionPlan:
     return AdoptionPlan(
         node_id=adoption.node_id,
         project=stack if adoption.project is None else adoption.project.name,
@@ -141,14 +149,14 @@ def describe_plan(stack: str, wanted: Wanted, adoption: Adoption) -> AdoptionPla
     )
 
 
-def _list_uses(state: State, stack: str, node_id: str, survey: ProjectSurvey) -> list[Use]:
+def _list_uses(state: State, stack: str, node_id: str, survey: ProjectSurvey) -> list[PathUse]:
     mounted = ((other, map_mounted(state, other)) for other in state.stack_states if other != stack)
     paths = {path: other for other, found in mounted for path, nodes in found.items() if node_id in nodes or not nodes}
     return list_uses(replace(survey, neighbours=[each for each in survey.neighbours if each.stack != stack]), paths)
 
 
 def _describe_project(
-    state: State, stack: str, node_id: str, wanted: Wanted, survey: ProjectSurvey
+    state: State, stack: str, node_id: str, wanted: DesiredObjects, survey: ProjectSurvey
 ) -> AdoptedProject | None:
     """Return the record to store about the adopted project, or None if the cluster's feature level is too low.
 
@@ -171,7 +179,7 @@ def _describe_project(
     return AdoptedProject(name=name, node_id=node_id, namesakes=tuple(sorted(namesakes)), aliases=aliases)
 
 
-async def _list_registry_namesakes(call: Call, stack: str, node_id: str, survey: ProjectSurvey) -> set[str]:
+async def _list_images_also_in_registry(call: Call, stack: str, node_id: str, survey: ProjectSurvey) -> set[str]:
     """Return the project's locally built or loaded images whose names also exist in a registry.
 
     Another node would resolve such a name to the registry's image instead of the local image.
@@ -182,8 +190,8 @@ async def _list_registry_namesakes(call: Call, stack: str, node_id: str, survey:
     return set((await image_pins.resolve(call, sorted(local), stack)).resolved)
 
 
-def _note_connections(
-    state: State, stack: str, node_id: str, wanted: Wanted, survey: ProjectSurvey, request: AdoptionRequest
+def _list_connection_notes(
+    state: State, stack: str, node_id: str, wanted: DesiredObjects, survey: ProjectSurvey, request: AdoptionRequest
 ) -> list[Note]:
     stacks = {
         network: {state.apps[key].spec.namespace for key in state.get_members(lookups.BY_NETWORK["apps"], network)}
@@ -194,10 +202,10 @@ def _note_connections(
     cut = list_disconnections(survey, map_successors(wanted), stacks, state.nodes[node_id].facts.address)
     adopted = {each.name for each in map_adopted_projects(state).values()}
     notes = (replace(note, refused=not request.allow_disconnect) for note in cut)
-    return [*notes, *note_stopped_neighbours(survey, adopted)]
+    return [*notes, *warn_about_stopped_neighbours(survey, adopted)]
 
 
-def _note_files(survey: ProjectSurvey, request: AdoptionRequest) -> Iterator[Note]:
+def _list_missing_file_notes(survey: ProjectSurvey, request: AdoptionRequest) -> Iterator[Note]:
     """Yield a note about compose or env files that the project was started with but this deploy lacks."""
     kinds = (("config_files", request.files, "-f"), ("environment_file", [*request.env_files, ".env"], "--env-file"))
     for each in survey.containers if request.files else ():
@@ -215,18 +223,18 @@ def _note_files(survey: ProjectSurvey, request: AdoptionRequest) -> Iterator[Not
                 )
 
 
-def note_differences(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
+def list_difference_notes(wanted: DesiredObjects, survey: ProjectSurvey) -> Iterator[Note]:
     """Yield a note for each service whose configuration differs from its existing containers."""
     successors = map_successors(wanted)
     for each in survey.containers:
         if (new := successors.get(each.service.lower())) is None or each.is_one_off:
             continue
         names = frozenset([new.workload.name, *(new.workload.aliases if isinstance(new.workload, AppSpec) else ())])
-        if found := list_differences(Pair(survey.inspections[each.engine_id], new, names)):
+        if found := list_differences(ContainerPair(survey.inspections[each.engine_id], new, names)):
             yield Note(f"services.{each.service}", f"differs from its container: {'; '.join(found)}")
 
 
-def note_layer_data(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
+def list_layer_data_notes(wanted: DesiredObjects, survey: ProjectSurvey) -> Iterator[Note]:
     """Yield a refusal for each database or upload folder in a container's writable layer, which is not copied."""
     successors = map_successors(wanted)
     for each in survey.containers:
@@ -236,7 +244,7 @@ def note_layer_data(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
         if each.engine_id not in survey.layer_data:
             yield Note(place, f"files of {each.name} outside its mounts are not copied, and could not be checked")
         for data in survey.layer_data.get(each.engine_id, ()):
-            if any(is_within(data.path, normal(mount.mount_path)) for mount in new.container.scratch):
+            if any(is_within(data.path, normalize_path(mount.mount_path)) for mount in new.container.scratch):
                 continue
             noun = "a database" if data.kind == "database" else "uploads"
             advice = (
@@ -255,7 +263,7 @@ def _advise_folder(container: str, path: str) -> str:
     )
 
 
-def note_replicas(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
+def list_replica_notes(wanted: DesiredObjects, survey: ProjectSurvey) -> Iterator[Note]:
     """Yield a note for each service whose number of running containers the adoption would change."""
     running = Counter(each.service.lower() for each in survey.containers if each.is_running)
     present = {each.service.lower(): each.name for each in survey.containers}
@@ -272,7 +280,9 @@ def note_replicas(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
             yield Note(place, text)
 
 
-def _note_services(wanted: Wanted, containers: Sequence[ProjectContainer], *, prune: bool) -> Iterator[Note]:
+def _list_unreplaced_container_notes(
+    wanted: DesiredObjects, containers: Sequence[ProjectContainer], *, prune: bool
+) -> Iterator[Note]:
     """Yield a note for each running container that has no replacement in the stack."""
     successors = map_successors(wanted)
     for each in (each for each in containers if each.is_running):
@@ -289,7 +299,9 @@ def _note_services(wanted: Wanted, containers: Sequence[ProjectContainer], *, pr
             yield Note(place, f"{each.name} runs, and is not in the files: stop it, or omit --no-prune", refused=True)
 
 
-def _note_present_data(wanted: Wanted, adoption: Adoption, existing: Mapping[str, Volume]) -> Iterator[Note]:
+def _list_existing_data_notes(
+    wanted: DesiredObjects, adoption: Adoption, existing: Mapping[str, Volume]
+) -> Iterator[Note]:
     copied = {each.name for each in adoption.volumes}
     is_running = any(each.is_running for each in adoption.containers)
     mounted = ({mount.name for mount in spec.all_volumes} for spec in wanted.workloads)

@@ -12,7 +12,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.specs.image_pins import W
 from consensus.model.architecture import architecture
 from consensus.model.cluster_image import tagged
@@ -24,9 +24,9 @@ from runtime.adoption.survey import ProjectContainer, ProjectSurvey
 C = TypeVar("C", bound=WorkloadSpec | SideContainer)
 
 
-def keep_images(
-    wanted: Wanted, survey: ProjectSurvey, taken: Collection[str], *, built: Collection[str] = ()
-) -> Wanted:
+def pin_running_images(
+    wanted: DesiredObjects, survey: ProjectSurvey, taken: Collection[str], *, built: Collection[str] = ()
+) -> DesiredObjects:
     """Return `wanted` pinned to the running images, with a warning for each service whose image changes.
 
     `taken` lists the image names that the cluster would resolve to a different image than the node's local one. `built`
@@ -41,7 +41,7 @@ def keep_images(
         if _normalise(new.image.partition("@")[0]) in map(_normalise, built):
             notes.extend(Note(place, f"is built from the folder, and replaces that of {each.name}") for each in own[:1])
             return new
-        if (old := _find_runner(new.image, own or containers)) is None:
+        if (old := _find_container_with_image(new.image, own or containers)) is None:
             if own:
                 notes.append(Note(place, f"changes from {own[0].image} to {new.image.partition('@')[0]}"))
             return new
@@ -69,14 +69,14 @@ def keep_images(
         return new
 
     def keep_all(spec: W) -> W:
-        return keep(spec).with_sides(keep)
+        return keep(spec).map_side_containers(keep)
 
     apps = {name: keep_all(spec) for name, spec in wanted.apps.items()}
     jobs = {name: keep_all(spec) for name, spec in wanted.jobs.items()}
     return replace(wanted, apps=apps, jobs=jobs, notes=(*wanted.notes, *notes))
 
 
-def _find_runner(image: str, containers: Sequence[ProjectContainer]) -> ProjectContainer | None:
+def _find_container_with_image(image: str, containers: Sequence[ProjectContainer]) -> ProjectContainer | None:
     return next((each for each in containers if _normalise(each.image) == _normalise(image)), None)
 
 

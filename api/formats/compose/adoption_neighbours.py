@@ -19,9 +19,11 @@ from consensus.model.app_spec import AppSpec
 from runtime.adoption.inspection import get_field, list_words
 from runtime.adoption.survey import ProjectContainer, ProjectSurvey
 
-FLAG = "--allow-disconnect"
-_PROXIES = re.compile(r"nginx|caddy|traefik|haproxy|httpd|swag|cloudflared|envoy")
-_STORES = re.compile(r"postgres|postgis|mysql|mariadb|mongo|redis|valkey|memcached|rabbitmq|minio|influxdb|search")
+ALLOW_DISCONNECT_FLAG = "--allow-disconnect"
+_PROXY_IMAGES = re.compile(r"nginx|caddy|traefik|haproxy|httpd|swag|cloudflared|envoy")
+_DATASTORE_IMAGES = re.compile(
+    r"postgres|postgis|mysql|mariadb|mongo|redis|valkey|memcached|rabbitmq|minio|influxdb|search"
+)
 _HOST_NAMES = ("host.docker.internal", "host.containers.internal", "172.17.0.1")
 _WEB_URL = re.compile(r"(?:https?|wss?)://\S+")
 
@@ -40,15 +42,15 @@ def list_disconnections(
     own = [each for each in survey.containers if each.is_running or each.service.lower() in successors]
     others = [each for each in survey.neighbours if each.is_running and not each.stack]
     return [
-        *_note_networks(own, others),
-        *_note_attachments(own, others),
-        *_note_traefik(survey, own, others),
-        *_note_unjoined(own, others, successors, stacks_by_network),
-        *_note_own_ports(survey, own, successors, node_address),
+        *_check_shared_networks(own, others),
+        *_check_namespaces_and_links(own, others),
+        *_check_host_network_traefik(survey, own, others),
+        *_check_undeclared_networks(own, others, successors, stacks_by_network),
+        *_check_host_port_connections(survey, own, successors, node_address),
     ]
 
 
-def note_stopped_neighbours(survey: ProjectSurvey, adopted: Collection[str]) -> Iterator[Note]:
+def warn_about_stopped_neighbours(survey: ProjectSurvey, adopted: Collection[str]) -> Iterator[Note]:
     """Warn about stopped containers that will be unable to reach the stack when they next start.
 
     Containers of the already `adopted` projects are skipped.
@@ -59,7 +61,7 @@ def note_stopped_neighbours(survey: ProjectSurvey, adopted: Collection[str]) -> 
             yield Note(f"networks.{network}", f"the stopped containers {', '.join(names)} will not reach the stack")
 
 
-def order_group(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> list[str]:
+def order_connected_projects(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> list[str]:
     """Return the order in which to adopt the project `own` and all projects that share networks with it.
 
     Returns [] if no other project is connected.
@@ -68,12 +70,14 @@ def order_group(own: Sequence[ProjectContainer], others: Sequence[ProjectContain
     start. A client is recognised by variables or arguments that name the server.
     """
     group, left = list(own), [each for each in others if each.project]
-    while joined := {_identify(each) for each in left if any(each.networks.keys() & it.networks for it in group)}:
-        group += [each for each in left if _identify(each) in joined]
-        left = [each for each in left if _identify(each) not in joined]
+    while joined := {
+        _get_project_key(each) for each in left if any(each.networks.keys() & it.networks for it in group)
+    }:
+        group += [each for each in left if _get_project_key(each) in joined]
+        left = [each for each in left if _get_project_key(each) not in joined]
     members: dict[tuple[str, str], list[ProjectContainer]] = defaultdict(list)
     for each in group:
-        members[_identify(own[0] if each in own else each)].append(each)
+        members[_get_project_key(own[0] if each in own else each)].append(each)
     needs = {
         key: {other for other in members if other != key and _is_client(clients, members[other])}
         for key, clients in members.items()
@@ -85,7 +89,7 @@ def order_group(own: Sequence[ProjectContainer], others: Sequence[ProjectContain
     return [name if names.count(name) == 1 else f"{name} in {folder}" for name, folder in order] if order[1:] else []
 
 
-def _identify(container: ProjectContainer) -> tuple[str, str]:
+def _get_project_key(container: ProjectContainer) -> tuple[str, str]:
     return container.project, container.directory
 
 
@@ -102,16 +106,18 @@ def _is_client(clients: Sequence[ProjectContainer], servers: Sequence[ProjectCon
 
 def _rank(containers: Sequence[ProjectContainer]) -> int:
     """Return 0 for a project of databases, 2 for a proxy, and 1 for any other."""
-    if any({80, 443}.intersection(each.ports) or (each.ports and _PROXIES.search(each.image)) for each in containers):
+    if any(
+        {80, 443}.intersection(each.ports) or (each.ports and _PROXY_IMAGES.search(each.image)) for each in containers
+    ):
         return 2
-    return 0 if all(_STORES.search(each.image) for each in containers) else 1
+    return 0 if all(_DATASTORE_IMAGES.search(each.image) for each in containers) else 1
 
 
 def _describe(containers: Sequence[ProjectContainer]) -> str:
     return ", ".join(f"{each.name} (project {each.project})" if each.project else each.name for each in containers)
 
 
-def _note_networks(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> Iterator[Note]:
+def _check_shared_networks(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> Iterator[Note]:
     cut, connected = [], []
     for network in sorted({name for each in own for name in each.networks}):
         if members := [each for each in others if network in each.networks]:
@@ -121,9 +127,9 @@ def _note_networks(own: Sequence[ProjectContainer], others: Sequence[ProjectCont
     if not cut:
         return
     ways = []
-    if order := order_group(own, others):
+    if order := order_connected_projects(own, others):
         ways.append(
-            f"Adopt these projects one right after another, each with {FLAG}, in this order: {', '.join(order)}. They"
+            f"Adopt these projects one right after another, each with {ALLOW_DISCONNECT_FLAG}, in this order: {', '.join(order)}. They"
             " reach each other again as stacks (`hivemind help move-in`)"
         )
     if proxies := sorted({each.name for each in connected if runs_traefik(each.image)}):
@@ -133,22 +139,22 @@ def _note_networks(own: Sequence[ProjectContainer], others: Sequence[ProjectCont
     if single := sorted({each.name for each in connected if not each.project}):
         ways.append(
             f"Only compose projects can be adopted, so start {', '.join(single)} from a compose file and adopt that,"
-            f" too; or connect through a published port, and pass {FLAG}"
+            f" too; or connect through a published port, and pass {ALLOW_DISCONNECT_FLAG}"
         )
     yield Note("networks", f"{', and '.join(cut)}. {'. '.join(ways)}", refused=True)
 
 
-def _note_attachments(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> Iterator[Note]:
+def _check_namespaces_and_links(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> Iterator[Note]:
     for user, target in (pair for one in own for other in others for pair in ((one, other), (other, one))):
         if any(text == target.name or (len(text) >= 12 and target.engine_id.startswith(text)) for text in user.joins):
             text = (
                 f"{user.name} would lose {target.name}, whose namespace or link it uses. Make both services of one"
-                f" project, with `network_mode: service:NAME` or a shared network; or pass {FLAG}"
+                f" project, with `network_mode: service:NAME` or a shared network; or pass {ALLOW_DISCONNECT_FLAG}"
             )
             yield Note(f"services.{(user if user in own else target).service}", text, refused=True)
 
 
-def _note_traefik(
+def _check_host_network_traefik(
     survey: ProjectSurvey, own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]
 ) -> Iterator[Note]:
     """Yield a refusal for each container that would lose its route from a host-network Traefik.
@@ -161,12 +167,12 @@ def _note_traefik(
         if any(name.startswith("traefik.") for name in labels) and labels.get("traefik.enable") != "false":
             text = (
                 f"{_describe(proxies)} would lose its route to {each.name}. Stop Traefik first, so that the labels"
-                f" become routes of the stack (`hivemind help move-in`); or pass {FLAG}"
+                f" become routes of the stack (`hivemind help move-in`); or pass {ALLOW_DISCONNECT_FLAG}"
             )
             yield Note(f"services.{each.service}", text, refused=True)
 
 
-def _note_unjoined(
+def _check_undeclared_networks(
     own: Sequence[ProjectContainer],
     others: Sequence[ProjectContainer],
     successors: Mapping[str, Successor],
@@ -185,12 +191,12 @@ def _note_unjoined(
             if peers:
                 text = (
                     f"{each.name} is in network {network}, and the file omits it, so the service would never reach"
-                    f" {', '.join(peers)}. Add it as an external network, or pass {FLAG}"
+                    f" {', '.join(peers)}. Add it as an external network, or pass {ALLOW_DISCONNECT_FLAG}"
                 )
                 yield Note(f"services.{each.service}.networks", text, refused=True)
 
 
-def _note_own_ports(
+def _check_host_port_connections(
     survey: ProjectSurvey, own: Sequence[ProjectContainer], successors: Mapping[str, Successor], node_address: str
 ) -> Iterator[Note]:
     """Yield a refusal for each service that connects to another service through a published host port.
@@ -219,6 +225,6 @@ def _note_own_ports(
                     text = (
                         f"seems to reach {server.name} through the host's port {port.host_port}, which stays closed"
                         f" until all services are up. {first} the address {server.name}:{port.container_port} in the"
-                        f" file, or pass {FLAG} if the service starts without that connection"
+                        f" file, or pass {ALLOW_DISCONNECT_FLAG} if the service starts without that connection"
                     )
                     yield Note(f"services.{each.service}", text, refused=True)

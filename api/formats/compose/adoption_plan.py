@@ -19,13 +19,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
-from api.formats.compose.adoption_sharing import Use, list_volume_users, map_shared_paths
+from api.deploy_engine.wanted import DesiredObjects
+from api.formats.compose.adoption_sharing import PathUse, list_volume_users, map_shared_paths
 from api.views.stack import FOLDER_LABEL, LABEL
 from consensus.model.adoption import AdoptedHostname, AdoptedVolume, AnonymousOwner
 from consensus.model.anonymous_volume import APP_LABEL, PATH_LABEL
 from consensus.model.app_spec import AppSpec
-from consensus.model.mounts import BindMount, VolumeMount, mount_paths, normal
+from consensus.model.mounts import BindMount, VolumeMount, mount_paths, normalize_path
 from consensus.model.side_container import SideContainer
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
 from consensus.model.workload import WorkloadSpec
@@ -44,7 +44,7 @@ class Successor(Struct, frozen=True):
     container: WorkloadSpec | SideContainer
 
 
-def map_successors(wanted: Wanted) -> dict[str, Successor]:
+def map_successors(wanted: DesiredObjects) -> dict[str, Successor]:
     """Return the stack's containers, keyed by lower-case service name."""
     found = {}
     for spec in wanted.workloads:
@@ -53,7 +53,7 @@ def map_successors(wanted: Wanted) -> dict[str, Successor]:
     return found
 
 
-class Surroundings(Struct, frozen=True, kw_only=True):
+class CopyPlanContext(Struct, frozen=True, kw_only=True):
     """Inputs of the copy plan other than the compose project and its file.
 
     Attributes:
@@ -66,14 +66,14 @@ class Surroundings(Struct, frozen=True, kw_only=True):
 
     node_id: str
     existing: Mapping[str, Volume] = {}
-    uses: Sequence[Use] = ()
+    uses: Sequence[PathUse] = ()
     folders: Mapping[str, str] | None = None
     services: Collection[str] = ()
 
 
 def plan_copies(
-    stack: str, wanted: Wanted, survey: ProjectSurvey, around: Surroundings
-) -> tuple[Wanted, list[AdoptedVolume]]:
+    stack: str, wanted: DesiredObjects, survey: ProjectSurvey, around: CopyPlanContext
+) -> tuple[DesiredObjects, list[AdoptedVolume]]:
     """Plan the data copies of an adoption.
 
     Returns `wanted` with the required volumes, warnings and refusals added, and the list of copies.
@@ -84,7 +84,7 @@ def plan_copies(
         planner.add_container(container, successors.get(container.service.lower()), slot)
     planner.add_folders_by_source()
     planner.add_unmounted_volumes()
-    notes = [*planner.notes, *planner.note_lost_data(), *planner.note_shared_volumes(), *_note_moved(survey)]
+    notes = [*planner.notes, *planner.check_lost_data(), *planner.check_shared_volumes(), *_check_moved_sources(survey)]
     wanted = replace(
         wanted,
         volumes=planner.volumes,
@@ -95,7 +95,7 @@ def plan_copies(
     return wanted, [copy for _, copy in sorted(planner.copies.items())]
 
 
-def _note_moved(survey: ProjectSurvey) -> Iterator[Note]:
+def _check_moved_sources(survey: ProjectSurvey) -> Iterator[Note]:
     """Yield a refusal for each writable mount whose source was moved or replaced after its container started."""
     for each in survey.containers:
         for source in survey.moved_sources.get(each.engine_id, ()):
@@ -113,7 +113,7 @@ def _list_slots(survey: ProjectSurvey) -> list[tuple[int, ProjectContainer]]:
     return [pair for _, group in groupby(ordered, key=lambda each: each.service) for pair in enumerate(group, 1)]
 
 
-def list_hostnames(wanted: Wanted, survey: ProjectSurvey) -> tuple[AdoptedHostname, ...]:
+def list_hostnames(wanted: DesiredObjects, survey: ProjectSurvey) -> tuple[AdoptedHostname, ...]:
     """Return the hostnames that Docker gives containers by default. A `hostname` in the file takes precedence."""
     return tuple(
         AdoptedHostname(app=each.service.lower(), slot=slot, hostname=each.engine_id[:12])
@@ -122,7 +122,7 @@ def list_hostnames(wanted: Wanted, survey: ProjectSurvey) -> tuple[AdoptedHostna
     )
 
 
-def list_host_paths(wanted: Wanted) -> list[str]:
+def list_host_paths(wanted: DesiredObjects) -> list[str]:
     """Return the host paths that the stack mounts, directly or through volumes."""
     tops = {name: volume.path or "" for name, volume in wanted.volumes.items() if volume.type == "hostpath"}
     mounts = (mount for spec in wanted.workloads for mount in spec.all_volumes if mount.name in tops)
@@ -143,7 +143,7 @@ def _list_paths(copy: AdoptedVolume) -> list[str]:
 
 
 class _Planner:
-    def __init__(self, stack: str, wanted: Wanted, survey: ProjectSurvey, around: Surroundings) -> None:
+    def __init__(self, stack: str, wanted: DesiredObjects, survey: ProjectSurvey, around: CopyPlanContext) -> None:
         self._stack = stack
         self._wanted = wanted
         self._survey = survey
@@ -166,18 +166,20 @@ class _Planner:
         if new is None:
             self._unmatched += [(old, mount) for mount in old.mounts]
             return
-        volumes = {normal(mount.mount_path): mount for mount in new.container.volumes}
-        binds = {normal(mount.mount_path): mount for mount in new.container.binds}
-        files = {normal(mount.path("config")) for mount in new.container.configs if mount.env is None}
-        files |= {normal(mount.path("secret")) for mount in new.container.secrets if mount.env is None}
-        directories = {normal(each.mount_path) for each in new.container.data_directories}
-        others = {normal(path) for where, path in mount_paths(new.container) if not where.startswith("anonymous")}
-        anonymous = set(map(normal, new.container.anonymous_volumes))
+        volumes = {normalize_path(mount.mount_path): mount for mount in new.container.volumes}
+        binds = {normalize_path(mount.mount_path): mount for mount in new.container.binds}
+        files = {normalize_path(mount.path("config")) for mount in new.container.configs if mount.env is None}
+        files |= {normalize_path(mount.path("secret")) for mount in new.container.secrets if mount.env is None}
+        directories = {normalize_path(each.mount_path) for each in new.container.data_directories}
+        others = {
+            normalize_path(path) for where, path in mount_paths(new.container) if not where.startswith("anonymous")
+        }
+        anonymous = set(map(normalize_path, new.container.anonymous_volumes))
         for mount in old.mounts:
-            path = normal(mount.target)
+            path = normalize_path(mount.target)
             is_anonymous = mount.kind == "volume" and (path in anonymous or _ANONYMOUS.fullmatch(mount.source))
             if (now := volumes.get(path) or binds.get(path)) is not None and now.read_only != mount.read_only:
-                self._note(old, f"{path} becomes {'read-only' if now.read_only else 'writable'}")
+                self._add_note(old, f"{path} becomes {'read-only' if now.read_only else 'writable'}")
             if path in volumes:
                 self._add_mount(old, mount, volumes[path])
             elif is_anonymous and path not in others | files and isinstance(new.workload, AppSpec):
@@ -185,10 +187,10 @@ class _Planner:
                 self._add_anonymous(mount, owner)
             elif mount.kind == "bind" and path in files | directories:
                 self._check_upload(old, mount, is_directory=path in directories)
-            elif path not in binds or not self._is_at(mount, binds[path].host_path):
+            elif path not in binds or not self._has_source(mount, binds[path].host_path):
                 self._unmatched.append((old, mount))
-        for path in sorted({*volumes, *binds} - {normal(mount.target) for mount in old.mounts}):
-            self._note(old, f"gets a new mount at {path}, which hides the files that {old.name} has there")
+        for path in sorted({*volumes, *binds} - {normalize_path(mount.target) for mount in old.mounts}):
+            self._add_note(old, f"gets a new mount at {path}, which hides the files that {old.name} has there")
 
     def add_folders_by_source(self) -> None:
         """Match the remaining bind mounts to volumes by source folder.
@@ -212,7 +214,7 @@ class _Planner:
             if source is not None and source in self._survey.volumes and self._is_local(name):
                 self._add(self._make_volume_copy(name, source))
 
-    def note_lost_data(self) -> Iterator[Note]:
+    def check_lost_data(self) -> Iterator[Note]:
         kept = list_host_paths(replace(self._wanted, volumes=self.volumes))
         kept += [path for copy in self.copies.values() for path in _list_paths(copy)]
         successors = map_successors(self._wanted)
@@ -223,7 +225,7 @@ class _Planner:
             # A Traefik service is in the file but has no replacement container, since routes take over its job.
             service = container.service.lower()
             is_needed = service in successors or (container.is_running and service not in self._around.services)
-            if any(PurePosixPath(path).is_relative_to(each) or self._is_at(mount, each) for each in kept):
+            if any(PurePosixPath(path).is_relative_to(each) or self._has_source(mount, each) for each in kept):
                 yield Note(place, f"the stack has the files of {source}, but this service not at {mount.target}")
             elif path and is_written and is_needed:
                 text = (
@@ -235,7 +237,7 @@ class _Planner:
             else:
                 yield Note(place, f"{source} is not copied, and no longer mounted at {mount.target}")
 
-    def note_shared_volumes(self) -> Iterator[Note]:
+    def check_shared_volumes(self) -> Iterator[Note]:
         for copy in (each for each in self.copies.values() if each.docker_volume):
             place, name = f"volumes.{copy.name}", copy.docker_volume
             users = sorted(set(list_volume_users(self._survey, self._around.uses, name)))
@@ -267,8 +269,11 @@ class _Planner:
         """Return the host path of a mount's directory or file, or "" if its data is not on the node."""
         return mount.source if mount.kind == "bind" else self._survey.volumes.get(mount.source, "")
 
-    def _is_at(self, mount: Mount, path: str) -> bool:
-        return normal(path) in (normal(self._find_path(mount) or "."), self._survey.locate(mount.source))
+    def _has_source(self, mount: Mount, path: str) -> bool:
+        return normalize_path(path) in (
+            normalize_path(self._find_path(mount) or "."),
+            self._survey.locate(mount.source),
+        )
 
     def _list_users(self, mount: Mount) -> list[str]:
         """List the other users of a bind-mounted folder.
@@ -287,11 +292,13 @@ class _Planner:
         users = ", ".join(self._shared.get(old.source, ()))
         advice = "adopt it with version 0.8.0 or later of the command line, or mount a host path outside of the project"
         if not old.read_only:
-            self._note(container, f"writes of {container.name} to {old.source} would be lost: {advice}", refused=True)
+            self._add_note(
+                container, f"writes of {container.name} to {old.source} would be lost: {advice}", refused=True
+            )
         elif users and is_directory:
-            self._note(container, f"{old.source} would no longer be shared with {users}: {advice}", refused=True)
+            self._add_note(container, f"{old.source} would no longer be shared with {users}: {advice}", refused=True)
         elif users:
-            self._note(container, f"changes that {users} makes to {old.source} arrive only with the next deploy")
+            self._add_note(container, f"changes that {users} makes to {old.source} arrive only with the next deploy")
 
     def _add_mount(self, container: ProjectContainer, old: Mount, new: VolumeMount) -> None:
         if (volume := self._find_volume(new.name)) is not None and volume.type != "local":
@@ -300,7 +307,9 @@ class _Planner:
             elif volume.type == "hostpath":
                 path = str(PurePosixPath(volume.path or "", new.sub_path or ""))
                 self._unmatched += (
-                    [] if self._is_at(old, path) or self._is_at(old, volume.path or "") else [(container, old)]
+                    []
+                    if self._has_source(old, path) or self._has_source(old, volume.path or "")
+                    else [(container, old)]
                 )
             elif self._find_path(old):
                 self._unmatched.append((container, old))
@@ -339,7 +348,7 @@ class _Planner:
             )
             self.notes.append(Note(f"volumes.{name}", text))
 
-    def _note(self, container: ProjectContainer, text: str, *, refused: bool = False) -> None:
+    def _add_note(self, container: ProjectContainer, text: str, *, refused: bool = False) -> None:
         self.notes.append(Note(f"services.{container.service}", text, refused))
 
     def _add_anonymous(self, old: Mount, owner: AnonymousOwner) -> None:
@@ -364,7 +373,7 @@ class _Planner:
         if known.directory != copy.directory:
             self._refuse(copy.name, f"expected one source, got {describe_source(known)} and {describe_source(copy)}")
             return
-        self.copies[copy.name] = replace(known, parts=_merge_parts(known.parts, copy.parts))
+        self.copies[copy.name] = replace(known, parts=_merge_subpaths(known.parts, copy.parts))
         # An external volume does not belong to the stack, so `stack rm --volumes` keeps it.
         volume = self.volumes.get(copy.name) or Volume(name=copy.name, namespace=self._stack, created_at_s=0.0)
         labels = {} if copy.docker_volume else {FOLDER_LABEL: "true"}
@@ -374,6 +383,6 @@ class _Planner:
         self.notes.append(Note(f"volumes.{volume}", text, refused=True))
 
 
-def _merge_parts(one: Sequence[str], other: Sequence[str]) -> tuple[str, ...]:
+def _merge_subpaths(one: Sequence[str], other: Sequence[str]) -> tuple[str, ...]:
     """Merge two lists of subpaths to copy. An empty list means the whole directory."""
     return tuple(sorted({*one, *other})) if one and other else ()

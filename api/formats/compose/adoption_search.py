@@ -22,11 +22,11 @@ from runtime.adoption.survey import FIND_PROJECT, FIND_VOLUMES, SURVEY_PROJECT, 
 from runtime.container_access import GatewayError
 
 _WARNING_TIMEOUT_S = 2.0
-_MAX_NAMED = 5
-_RECREATE = "run `docker compose up --no-start`, and then `hivemind stack deploy --adopt`"
+_MAX_LISTED_NAMES = 5
+_RECREATE_HINT = "run `docker compose up --no-start`, and then `hivemind stack deploy --adopt`"
 
 
-async def survey_project(
+async def inspect_project(
     call: Call, stack: str, directory: str, services: Collection[str]
 ) -> tuple[str, ProjectSurvey] | None:
     """Find and inspect the compose project to adopt, and return its node's ID and the inspection result.
@@ -58,7 +58,9 @@ async def survey_project(
         raise Conflict(f"adopt: the containers of compose project {project} were just removed")
     if not survey.inspections:
         raise Conflict(f"adopt: node {node_id} cannot compare the project with the stack: upgrade that node first")
-    survey = drop_namesakes(survey, directory if project == stack else found[node_id][0].directory, services)
+    survey = exclude_same_name_projects(
+        survey, directory if project == stack else found[node_id][0].directory, services
+    )
     for other, adopted in map_adopted_projects(call.state).items():
         is_same = (adopted.name, adopted.node_id) == (project, node_id)
         if is_same and any(each.directory not in adopted.namesakes for each in survey.containers):
@@ -66,7 +68,7 @@ async def survey_project(
     return node_id, survey
 
 
-def drop_namesakes(survey: ProjectSurvey, directory: str, services: Collection[str]) -> ProjectSurvey:
+def exclude_same_name_projects(survey: ProjectSurvey, directory: str, services: Collection[str]) -> ProjectSurvey:
     """Return `survey` with containers of unrelated projects of the same name moved to its `neighbours`.
 
     Compose names a project after its folder, so two projects can share a name. The folder may also have moved since
@@ -92,13 +94,15 @@ def drop_namesakes(survey: ProjectSurvey, directory: str, services: Collection[s
 def _refuse_second_adoption(
     state: State, stack: str, directory: str, found: Mapping[str, Sequence[ProjectContainer]]
 ) -> None:
-    if directory and directory in _list_namesakes(state, stack):
+    if directory and directory in _list_same_name_directories(state, stack):
         raise Conflict(
             f"adopt: stack {stack!r} has adopted another project of this name. Give this one its own, as in"
             " `hivemind stack deploy NAME --adopt`"
         )
     for node_id, containers in found.items():
-        if running := [it for it in containers if it.is_running and it.directory not in _list_namesakes(state, stack)]:
+        if running := [
+            it for it in containers if it.is_running and it.directory not in _list_same_name_directories(state, stack)
+        ]:
             if shared := list_shared_data(state, stack, running):
                 raise Conflict(
                     f"adopt: the project runs beside stack {stack!r}. {advise_removal(stack, running, shared)}"
@@ -109,7 +113,7 @@ def _refuse_second_adoption(
             )
 
 
-def _list_namesakes(state: State, stack: str) -> tuple[str, ...]:
+def _list_same_name_directories(state: State, stack: str) -> tuple[str, ...]:
     project = map_adopted_projects(state).get(stack)
     return () if project is None else project.namesakes
 
@@ -119,7 +123,7 @@ async def _explain_absence(call: Call, stack: str, silent: Collection[NodeProble
     for node_id, names in volumes.items():
         if names:
             found = f"Docker volumes on node {node_id} ({_join(names)})"
-            return f"compose project {stack} has {found}, but no containers: {_RECREATE}"
+            return f"compose project {stack} has {found}, but no containers: {_RECREATE_HINT}"
     unknown = "".join(f"; node {each.node_id} was not searched: {each.message}" for each in silent)
     return (
         f"no node has containers of a compose project named {stack!r}; `docker compose ls --all` shows the name to give"
@@ -137,7 +141,7 @@ def _choose_node(call: Call, stack: str, node_ids: Sequence[str]) -> str:
     return node_id
 
 
-async def warn_of_project(call: Call, stack: str) -> list[str]:
+async def warn_about_competing_project(call: Call, stack: str) -> list[str]:
     """Return warnings about a compose project that a deploy without `adopt` would compete with."""
     state = call.state
     if state.find_tenant(stack) is not None and not call.author.may_change_nodes:
@@ -157,7 +161,7 @@ async def warn_of_project(call: Call, stack: str) -> list[str]:
         ):
             warnings[node_id] = (
                 f"compose project {stack} has Docker volumes on node {node_id} ({_join(names)}), which this deploy does"
-                f" not copy. To start with their data, {_RECREATE}"
+                f" not copy. To start with their data, {_RECREATE_HINT}"
             )
 
     with trio.move_on_after(_WARNING_TIMEOUT_S):
@@ -189,4 +193,6 @@ def _describe_project(
 
 
 def _join(names: Sequence[str]) -> str:
-    return ", ".join(names[:_MAX_NAMED]) + (f" and {len(names) - _MAX_NAMED} more" if names[_MAX_NAMED:] else "")
+    return ", ".join(names[:_MAX_LISTED_NAMES]) + (
+        f" and {len(names) - _MAX_LISTED_NAMES} more" if names[_MAX_LISTED_NAMES:] else ""
+    )

@@ -16,7 +16,7 @@ from runtime.adoption.survey import ProjectSurvey, overlaps
 from runtime.engine.base import Mount
 
 
-class Use(Struct, frozen=True):
+class PathUse(Struct, frozen=True):
     """A mount of a resolved host path by a container or a stack.
 
     `is_own` is true if the adopted project itself mounts the path, from outside its directory.
@@ -28,13 +28,13 @@ class Use(Struct, frozen=True):
     is_own: bool = False
 
 
-def list_uses(survey: ProjectSurvey, host_paths: Mapping[str, str]) -> list[Use]:
+def list_uses(survey: ProjectSurvey, host_paths: Mapping[str, str]) -> list[PathUse]:
     """List the mounts that may overlap the project's data. Stopped containers count, as a timer may start them.
 
     `host_paths` maps each path that another stack mounts to that stack, which covers stacks that have no containers.
     """
     uses = [
-        Use(
+        PathUse(
             f"stack {each.stack}" if each.stack else f"container {each.name}",
             survey.locate(mount.source),
             not mount.read_only,
@@ -43,17 +43,17 @@ def list_uses(survey: ProjectSurvey, host_paths: Mapping[str, str]) -> list[Use]
         for mount in each.mounts
     ]
     uses += [
-        Use(f"container {each.name}", survey.locate(mount.source), not mount.read_only, is_own=True)
+        PathUse(f"container {each.name}", survey.locate(mount.source), not mount.read_only, is_own=True)
         for each in survey.containers
         for mount in each.mounts
         if mount.kind == "bind" and each.directory and not PurePosixPath(mount.source).is_relative_to(each.directory)
     ]
     known = {(each.user, each.path) for each in uses}
-    of_stacks = (Use(f"stack {stack}", survey.locate(path), True) for path, stack in host_paths.items())
+    of_stacks = (PathUse(f"stack {stack}", survey.locate(path), True) for path, stack in host_paths.items())
     return [*uses, *(each for each in of_stacks if (each.user, each.path) not in known)]
 
 
-def map_shared_paths(survey: ProjectSurvey, uses: Sequence[Use]) -> dict[str, list[str]]:
+def map_shared_paths(survey: ProjectSurvey, uses: Sequence[PathUse]) -> dict[str, list[str]]:
     """Return the sources of the project's bind mounts that must stay in place, each with its other users."""
     binds = [mount for each in survey.containers for mount in each.mounts if mount.kind == "bind"]
     written = [survey.locate(mount.source) for mount in binds if not mount.read_only]
@@ -89,7 +89,7 @@ def _list_linked_users(survey: ProjectSurvey, mount: Mount) -> Iterator[str]:
                 yield f"container {each.name}"
 
 
-def list_volume_users(survey: ProjectSurvey, uses: Sequence[Use], volume: str) -> Iterator[tuple[str, bool]]:
+def list_volume_users(survey: ProjectSurvey, uses: Sequence[PathUse], volume: str) -> Iterator[tuple[str, bool]]:
     """Yield (user, is_direct) for each other user of a Docker volume.
 
     `is_direct` is false if the user only mounts a parent directory of the volume.

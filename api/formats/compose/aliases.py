@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.compose.model import ComposeService
 from consensus.model.namespace import NAME_PATTERN
 
@@ -21,7 +21,7 @@ def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> di
     """
     taken = {name.lower() for name in services}
     found: dict[str, list[str]] = {}
-    for service, place, alias in _list_given(services):
+    for service, place, alias in _list_declared_aliases(services):
         name = alias.lower()
         if name in taken or service not in services:
             continue
@@ -32,7 +32,7 @@ def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> di
     return found
 
 
-def add_aliases(wanted: Wanted, aliases: Mapping[str, Sequence[str]]) -> Wanted:
+def add_aliases(wanted: DesiredObjects, aliases: Mapping[str, Sequence[str]]) -> DesiredObjects:
     """Return `wanted` with `aliases` added to its apps. Names that a service already uses are skipped."""
     taken = {*wanted.specs, *(alias for app in wanted.apps.values() for alias in app.aliases)}
     apps = {
@@ -42,7 +42,7 @@ def add_aliases(wanted: Wanted, aliases: Mapping[str, Sequence[str]]) -> Wanted:
     return replace(wanted, apps=apps)
 
 
-def _list_given(services: Mapping[str, ComposeService]) -> Iterator[tuple[str, str, str]]:
+def _list_declared_aliases(services: Mapping[str, ComposeService]) -> Iterator[tuple[str, str, str]]:
     """Yield (service, location in the file, alias) for each alias that the file declares."""
     for name, service in services.items():
         place = f"services.{name}"

@@ -8,7 +8,7 @@ from api.deploy_engine.notes import Note
 from api.deploy_engine.settings_patch import StackSettingsChange
 from api.dispatch.call import Call, refuse_problems
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.loader.built_images import MARKER, has_build_settings
+from api.formats.compose.loader.built_images import GENERATED_MARKER, has_build_settings
 from api.http.errors import NotFound
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import StackSettings
@@ -67,13 +67,13 @@ def warn_of_next_build(
         )
 
 
-def note_ignored_settings(files: ComposeFiles | None, settings: StackSettings) -> list[Note]:
+def warn_about_ignored_settings(files: ComposeFiles | None, settings: StackSettings) -> list[Note]:
     """Return a warning if the client ignored the stack's build settings, as clients before 0.8.0 do."""
     if files is None:
         return []
     reads_env_file = settings.build.ignore_env_file and "=" in files.variables
     if has_build_settings(files.file, settings.build) and not reads_env_file:
         return []
-    cause = "the project was built without" if files.file.startswith(MARKER) else "these files do not follow"
+    cause = "the project was built without" if files.file.startswith(GENERATED_MARKER) else "these files do not follow"
     advice = "they stay saved for `hivemind stack deploy`, from version 0.8.0 on, and `hivemind set web` lists them"
     return [Note("build", f"{cause} the stack's present build settings; {advice}")]

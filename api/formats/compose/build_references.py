@@ -11,9 +11,9 @@ from api.formats.compose.loader.references import FieldPath, format_path, map_re
 from api.http.errors import InvalidRequest, UnresolvedReference
 from consensus.model.expansion import limit_document
 from consensus.model.secret_references import (
-    GROWTH,
+    EXPANSION_LIMIT_NAME,
     describe_build_argument,
-    describe_shown,
+    describe_exposure,
     fill,
     list_variables,
 )
@@ -27,8 +27,8 @@ def list_texts(request: BuildRequest) -> list[object]:
     return [request.images, request.options, secrets]
 
 
-@limit_document(GROWTH)
-def fill_build(request: BuildRequest, values: Mapping[str, str]) -> tuple[BuildRequest, list[str]]:
+@limit_document(EXPANSION_LIMIT_NAME)
+def substitute_build_secrets(request: BuildRequest, values: Mapping[str, str]) -> tuple[BuildRequest, list[str]]:
     """Substitute `values` into the request, and return it with a warning for each value the image will expose.
 
     `values` is keyed by variable name.
@@ -48,7 +48,7 @@ def fill_build(request: BuildRequest, values: Mapping[str, str]) -> tuple[BuildR
     def change(path: FieldPath, text: str) -> str:
         place, names = format_path(path), [name for name in list_variables(text) if name in values]
         is_argument = path[:2] == ("options", "args")
-        explain = describe_build_argument if is_argument else describe_shown
+        explain = describe_build_argument if is_argument else describe_exposure
         label = f"build argument {path[-1]}" if is_argument else place
         warnings.extend(f"{label}: {explain(name)}" for name in names)
         masked.extend(values[name] for name in names if is_argument)

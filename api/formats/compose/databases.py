@@ -16,7 +16,7 @@ from api.deploy_engine.wanted import convert_or_note
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.routes import EXTENSION
 from consensus.model.app_spec import AppSpec
-from consensus.model.database import OLDEST_MAJOR, POSTGRES_IMAGES, DatabaseKind, WithoutCopy, guess_major
+from consensus.model.database import MIN_POSTGRES_MAJOR, POSTGRES_IMAGES, DatabaseKind, WithoutCopy, guess_major
 from consensus.model.image import repository
 from consensus.model.volume import Volume
 
@@ -37,7 +37,7 @@ def add_databases(project: ComposeProject, apps: Mapping[str, AppSpec], notes: l
 
 
 def suggest_databases(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]) -> Iterator[Note]:
-    for name in list_plain_servers(apps, volumes):
+    for name in list_unmanaged_postgres_apps(apps, volumes):
         yield Note(
             f"services.{name}",
             f"with `{EXTENSION}: {{database: postgres}}`, this PostgreSQL loses no commit when its node fails if a"
@@ -45,10 +45,10 @@ def suggest_databases(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]
         )
 
 
-def list_plain_servers(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]) -> Iterator[str]:
+def list_unmanaged_postgres_apps(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]) -> Iterator[str]:
     """Yield the name of each PostgreSQL app that lacks the `database` setting but is eligible for it."""
     for name, app in apps.items():
-        is_single = not app.is_global and app.most_replicas <= 1
+        is_single = not app.is_global and app.max_replicas <= 1
         # A volume that the file does not declare is either external or anonymous.
         has_data = any(
             not mount.read_only and (mount.name not in volumes or volumes[mount.name].type == "local")
@@ -62,7 +62,7 @@ def runs_postgres(app: AppSpec) -> bool:
     """Return whether the app runs a PostgreSQL server of a version that Hivemind can manage."""
     major = guess_major(app.image)
     if not POSTGRES_IMAGES.fullmatch(repository(app.image).rpartition("/")[2]) or (
-        major is not None and major < OLDEST_MAJOR
+        major is not None and major < MIN_POSTGRES_MAJOR
     ):
         return False
     words = list_start_words(app)

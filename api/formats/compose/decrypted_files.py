@@ -18,7 +18,7 @@ from api.formats.compose.files import ComposeFiles
 from api.formats.compose.stored_files import StoredFiles, load_decrypted
 from consensus.log.features import DECRYPTED_VALUES
 from consensus.model.secret_references import PREFIX
-from consensus.rights.access import SEE_ENV
+from consensus.rights.access import VIEW_ENV
 
 _ASSIGNMENT = re.compile(
     r"""^([ \t]*(?:export[ \t]+)?([\w.\[\]-]+)[ \t]*[=:])(?:[ \t]*(["'])(?:(?!\3)[^\\]|\\[\s\S])*\3(?=\s|\Z))?.*""",
@@ -36,7 +36,7 @@ async def separate_decrypted(
     """
     variables = name_variables(given)
     if not variables and f"$({PREFIX}{NAME_PREFIX}".encode() in msgspec.json.encode([compose, source]):
-        call.identity.authorise_in(SEE_ENV, stack)
+        call.identity.authorise_in(VIEW_ENV, stack)
         variables = await load_decrypted(call, stack)
     if source is None or not variables or call.state.feature_level < DECRYPTED_VALUES:
         return variables, source

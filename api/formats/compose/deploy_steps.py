@@ -15,20 +15,20 @@ from msgspec.structs import replace
 
 from api.auth.deploy_identity import identify_author, identify_recovery
 from api.auth.identity import Identity
-from api.deploy_engine.changes import DISMISS, Planned, as_request, name_old_versions
+from api.deploy_engine.changes import DISMISS, PlannedChange, as_request, pins_to_request
 from api.deploy_engine.checkpoints import make_checkpoint, plan_checkpoint
 from api.deploy_engine.deploy_rows import MEMBER_KINDS, describe_changes, plan_rendering
 from api.deploy_engine.execution import execute
 from api.deploy_engine.restoring import omit_objects, plan_objects
-from api.deploy_engine.stages import FirstStage, Plan, hold_back_traffic
+from api.deploy_engine.stages import FirstStage, Plan, plan_adoption_stage
 from api.deploy_engine.submission import plan_first_changes
 from api.dispatch.call import Call, Services
 from api.formats.compose.rollbacks import add_deletions, prepare_rollback
 from api.formats.compose.settings_rollback import restore_all_settings, restore_settings
-from api.formats.compose.stored_files import plan_earlier_files
+from api.formats.compose.stored_files import plan_restore_files
 from api.http.errors import Conflict
 from api.http.query import Query
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.commands import AdvanceStackDeploy, AnyCommand
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
@@ -53,7 +53,7 @@ async def start(services: Services, row: StackDeploy) -> None:
     if row.adoption is None:
         now, first = await plan_first_changes(call, plan)
     else:
-        first = hold_back_traffic(plan)
+        first = plan_adoption_stage(plan)
         now = await trio.to_thread.run_sync(plan.replan, first.wanted)
     await _commit(call, row, plan, now, first, StackDeployStatus.APPLYING)
 
@@ -69,7 +69,7 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     # A deploy that recorded no settings keeps the domains and the added services from the restore.
     settings = await (restore_all_settings if objects.settings_version else restore_settings)(call, stack, objects)
     objects = settings.objects
-    apps = {name: spec and name_old_versions(state, spec) for name, spec in objects.apps.items()}
+    apps = {name: spec and pins_to_request(state, spec) for name, spec in objects.apps.items()}
     repeated = frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create"))
     make_plan = partial(plan_objects, state, stack, replace(objects, apps=apps), pins=True, repeated=repeated)
     plan = await trio.to_thread.run_sync(
@@ -80,9 +80,9 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     checkpoint = await trio.to_thread.run_sync(record) if row.checkpoint else None
     records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint and replace(checkpoint, id=row.checkpoint))]
     applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
-    files = {**await plan_earlier_files(call, stack, row.objects.files_version), **settings.operations}
+    files = {**await plan_restore_files(call, stack, row.objects.files_version), **settings.operations}
     records += plan_rendering(plan, first)
-    await execute(call, now, files, [*records, _advance(row, StackDeployStatus.APPLYING, plan, applied)])
+    await execute(call, now, files, [*records, _make_advance_command(row, StackDeployStatus.APPLYING, plan, applied)])
 
 
 async def finish(services: Services, row: StackDeploy) -> None:
@@ -105,11 +105,11 @@ async def _return_to_checkpoint(call: Call, row: StackDeploy, status: StackDeplo
         raise Conflict("the previous version is no longer on record")
     rollback = await prepare_rollback(call, known, [each.name for each in row.failures], row)
     applied = await trio.to_thread.run_sync(describe_changes, rollback.plan.state, rollback.plan.changes)
-    step = _advance(row, status, rollback.plan, applied, rollback.warnings)
+    step = _make_advance_command(row, status, rollback.plan, applied, rollback.warnings)
     await execute(call, rollback.plan.changes, rollback.files, [rollback.record, *plan_rendering(rollback.plan), step])
 
 
-def _select(row: StackDeploy, changes: Iterable[ObjectChange]) -> ReplacedObjects:
+def _select_desired_objects(row: StackDeploy, changes: Iterable[ObjectChange]) -> ReplacedObjects:
     """Return the desired state of the objects in `changes`, omitting objects that were changed manually."""
     objects: dict[str, dict[str, Any]] = {field: {} for field in MEMBER_KINDS.values()}
     for each in changes:
@@ -119,7 +119,7 @@ def _select(row: StackDeploy, changes: Iterable[ObjectChange]) -> ReplacedObject
 
 
 def _plan_start(state: State, row: StackDeploy, dismisses: bool) -> Plan:
-    objects = _select(row, (each for each in row.changes if each.change != "none"))
+    objects = _select_desired_objects(row, (each for each in row.changes if each.change != "none"))
     # As in the request, mounts without a version get the newest one.
     apps = {
         name: spec and data_uses.map_data_mounts(spec, lambda _, mount: replace(mount, pinned=0))
@@ -134,7 +134,7 @@ def _plan_start(state: State, row: StackDeploy, dismisses: bool) -> Plan:
     for name in scaled & apps.keys():
         if (spec := apps[name]) is not None:
             apps[name] = replace(
-                spec, replicas=find_coming_spec(state, find_row(state, "apps", row.stack, name)).replicas
+                spec, replicas=find_target_spec(state, find_row(state, "apps", row.stack, name)).replicas
             )
     return plan_objects(
         state,
@@ -151,13 +151,13 @@ def _plan_start(state: State, row: StackDeploy, dismisses: bool) -> Plan:
 
 def _plan_finish(state: State, row: StackDeploy) -> Plan:
     deferred = [each for each in row.changes if each.is_deferred]
-    objects = _select(row, (each for each in deferred if each.change == "delete"))
+    objects = _select_desired_objects(row, (each for each in deferred if each.change == "delete"))
     apps = dict(objects.apps)
     for name in (each.name for each in deferred if each.kind == "app" and each.change != "delete"):
         wanted, app = row.objects.apps.get(name), find_row(state, "apps", row.stack, name)
         if wanted is not None and app is not None:
             # Only routes and ports are deferred, so manual changes to other fields are kept.
-            running = as_request(state, find_coming_spec(state, app))
+            running = as_request(state, find_target_spec(state, app))
             apps[name] = replace(running, routes=wanted.routes, ports=wanted.ports)
     return plan_objects(state, row.stack, replace(objects, apps=apps), pins=True)
 
@@ -166,7 +166,7 @@ async def _commit(
     call: Call,
     row: StackDeploy,
     plan: Plan,
-    now: Sequence[Planned],
+    now: Sequence[PlannedChange],
     first: FirstStage | None,
     status: StackDeployStatus,
 ) -> None:
@@ -176,10 +176,12 @@ async def _commit(
         extend = partial(make_checkpoint, state, row.stack, now, first=first, is_of_run=known.is_of_run, extends=True)
         records += plan_checkpoint(state, row.stack, await trio.to_thread.run_sync(extend))
     applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
-    await execute(call, now, {}, [*records, *plan_rendering(plan, first), _advance(row, status, plan, applied)])
+    await execute(
+        call, now, {}, [*records, *plan_rendering(plan, first), _make_advance_command(row, status, plan, applied)]
+    )
 
 
-def _advance(
+def _make_advance_command(
     row: StackDeploy,
     status: StackDeployStatus,
     plan: Plan,

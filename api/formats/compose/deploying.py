@@ -24,25 +24,25 @@ from api.deploy_engine.stages import Stage
 from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, replanning
 from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.variable_access import select_secret_values
-from api.deploy_engine.wanted import Owner, Wanted
+from api.deploy_engine.wanted import DesiredObjects, Owner
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.adoption_search import warn_of_project
+from api.formats.compose.adoption_search import warn_about_competing_project
 from api.formats.compose.adoption_types import AdoptionPlan, AdoptionRequest
 from api.formats.compose.backup_settings import plan_backup_settings
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.loader.built_images import MARKER
+from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.formats.compose.networks import check_isolation
-from api.formats.compose.node_paths import warn_of_node_paths
-from api.formats.compose.readings import compare_readings, read_files
+from api.formats.compose.node_paths import warn_about_host_paths
+from api.formats.compose.readings import compare_interpolations, read_files
 from api.formats.compose.renderings import load_rendering, update_source
 from api.formats.compose.routes import EXTENSION
 from api.formats.compose.secret_fields import fill_secret_fields, map_shown_values
-from api.formats.compose.shared_volumes import note_namesakes
+from api.formats.compose.shared_volumes import warn_about_same_name_volumes
 from api.formats.compose.stored_files import plan_storage
-from api.formats.compose.strangers import spare_strangers
-from api.formats.compose.translation import list_present, translate_stack
+from api.formats.compose.strangers import protect_other_projects
+from api.formats.compose.translation import list_existing_objects, translate_stack
 from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, translate
 from api.resources.names import get_read_need
 from api.views.stack import (
@@ -57,7 +57,7 @@ from consensus.queries.adoptions import explain_adopting
 from consensus.queries.data_uses import list_data_mounts
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_property import name_entry
-from consensus.rights.access import SEE_ENV
+from consensus.rights.access import VIEW_ENV
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
@@ -166,31 +166,37 @@ async def _deploy_once(
     submission: Submission,
     settings: StackSettings | None,
 ) -> StackAnswer:
-    from api.formats.compose.build_notes import note_ignored_settings
+    from api.formats.compose.build_notes import warn_about_ignored_settings
 
     if adopting := explain_adopting(call.state, name):
         raise Conflict(adopting)
-    call.identity.authorise_in(SEE_ENV, name)
+    call.identity.authorise_in(VIEW_ENV, name)
     settings = settings or load_settings(call, name)
     secret_variables = list(dict.fromkeys([*settings.secret_variables, *secret_variables]))
     objects, stored = await _translate_request(call, name, body, settings, secret_variables)
     if not (objects.workloads or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
-    namesakes = note_namesakes(call.state, name, objects, call.identity.reach(get_read_need("volumes")).holds)
-    notes = (*check_isolation(call.state, objects.workloads), *namesakes, *note_ignored_settings(body.source, settings))
+    namesakes = warn_about_same_name_volumes(
+        call.state, name, objects, call.identity.reach(get_read_need("volumes")).holds
+    )
+    notes = (
+        *check_isolation(call.state, objects.workloads),
+        *namesakes,
+        *warn_about_ignored_settings(body.source, settings),
+    )
     objects = replace(objects, notes=(*objects.notes, *notes))
     restarts = frozenset(service.lower() for service in body.restart)
     if unknown := sorted(restarts - {service.lower() for service in body.compose.get("services", ())}):
         raise InvalidRequest(f"restart: expected services of the project, got {unknown[0][:80]!r}")
     objects = replace(objects, starts=True, restarts=restarts, pulls=body.pull, settings=settings)
-    objects, strangers = spare_strangers(call.state, name, objects, is_asked=body.prune is None)
+    objects, strangers = protect_other_projects(call.state, name, objects, is_asked=body.prune is None)
     values = select_secret_values(call, name, body.compose.get(EXTENSION), secret_variables)
     extension = fill_secret_fields({EXTENSION: body.compose.get(EXTENSION)}, values).document
     backups = plan_backup_settings(
         call.state, name, extension, [key.lower() for key in body.compose.get("volumes") or ()]
     )
     prune = body.prune is not False
-    rivals = [] if body.adopt else await warn_of_project(call, name)
+    rivals = [] if body.adopt else await warn_about_competing_project(call, name)
     plan: AdoptionPlan | None = None
     # Skip adoption if the file is refused: the comparison would report side effects of the refusals, with wrong advice.
     if body.adopt and not objects.refusals:
@@ -206,7 +212,9 @@ async def _deploy_once(
     if (objects.spared or not prune) and (previous.source.apps | previous.source.jobs).keys() - objects.specs.keys():
         previous = await update_source(call, name, previous)
     stored = replace(stored, template=submission.source.template, has_files=storage.has_files)
-    provenance = Provenance(source=stored, referenced=list_referenced(settings, stored, body.source), previous=previous)
+    provenance = Provenance(
+        source=stored, referenced=list_referenced_secrets(settings, stored, body.source), previous=previous
+    )
     advice = (
         f"stack {name} has services that may be another project's ({', '.join(strangers[:5])}), and they stay: deploy"
         " with --prune to delete them, or give this project a name of its own"
@@ -231,7 +239,7 @@ async def _deploy_once(
         raise Conflict(f"{translate(errors).message}; {advice}") from None
     warnings = [*storage.warnings, *([advice] if strangers else [])]
     # This must follow the deploy, which checks that the user may mount host paths.
-    warnings += await warn_of_node_paths(call, objects.workloads)
+    warnings += await warn_about_host_paths(call, objects.workloads)
     if call.identity.run is None and find_stack_pipeline(call.state, name) is not None:
         warnings.append(
             f"stack {name} follows a repository, whose next push undoes this deploy; `hivemind stack detach {name}`"
@@ -243,7 +251,7 @@ async def _deploy_once(
     return StackAnswer(name=name, message=message, adoption=plan, **asdict(done))
 
 
-def _list_external(wanted: Wanted) -> set[str]:
+def _list_external(wanted: DesiredObjects) -> set[str]:
     """Return the volumes, secrets and config files that the services use but the project does not define."""
     return set(wanted.external) | {
         name_entry(table, mount.name)
@@ -256,7 +264,7 @@ def _list_external(wanted: Wanted) -> set[str]:
 
 async def _translate_request(
     call: Call, stack: str, body: StackBody, settings: StackSettings, secret_variables: Variables
-) -> tuple[Wanted, StoredSource]:
+) -> tuple[DesiredObjects, StoredSource]:
     """Translate the project into desired objects, using the current stack variables.
 
     Also returns the `StoredSource` that records how the files were read.
@@ -265,13 +273,15 @@ async def _translate_request(
     # Use a thread, because translating hundreds of services would block the event loop for too long.
     translate = partial(translate_stack, call.state, body.compose, stack, secret_values=values)
     present, files = settings.file_variables, body.source
-    is_generated = files is not None and files.file.startswith(MARKER)
+    is_generated = files is not None and files.file.startswith(GENERATED_MARKER)
     source = StoredSource(method="dockerfile" if is_generated else "compose", variables=present)
     objects = await trio.to_thread.run_sync(translate)
     source = replace(source, revealed=map_shown_values(objects, values))
     if body.variables == present or (
         files is not None
-        and await trio.to_thread.run_sync(_is_read_with, stack, body, list_present(call.state, stack), present)
+        and await trio.to_thread.run_sync(
+            _source_matches_compose, stack, body, list_existing_objects(call.state, stack), present
+        )
     ):
         return objects, source
     # Either the client did not report its variables (before version 0.8.0), or a variable changed during its build.
@@ -294,7 +304,7 @@ async def _translate_request(
     if original is None:
         # The files are invalid without the current variables, so the client must have used them.
         return objects, source
-    readings = compare_readings(original, reading)
+    readings = compare_interpolations(original, reading)
     objects, _ = await trio.to_thread.run_sync(apply_variables, objects, readings)
     deferred = readings.deferred if body.variables or call.identity.run is not None else {}
     notes = (Note(name, f"may take effect only at the next deploy: {why}") for name, why in readings.deferred.items())
@@ -302,7 +312,9 @@ async def _translate_request(
     return replace(objects, notes=(*objects.notes, *notes)), source
 
 
-def _is_read_with(stack: str, body: StackBody, present: Mapping[str, set[str]], variables: Mapping[str, str]) -> bool:
+def _source_matches_compose(
+    stack: str, body: StackBody, present: Mapping[str, set[str]], variables: Mapping[str, str]
+) -> bool:
     """Return whether parsing `body.source` with `variables` on this node yields `body.compose`. Blocks.
 
     That is the case for requests from the dashboard.
@@ -316,7 +328,7 @@ def _is_read_with(stack: str, body: StackBody, present: Mapping[str, set[str]], 
         return False
 
 
-def list_referenced(settings: StackSettings, source: StoredSource, files: ComposeFiles | None) -> Variables:
+def list_referenced_secrets(settings: StackSettings, source: StoredSource, files: ComposeFiles | None) -> Variables:
     """Return the secret variables that the files received only as references.
 
     A variable is omitted if its plaintext value was also in the client's environment.
@@ -338,7 +350,7 @@ async def authorise_source(call: Call, name: str, body: StackBody, secret_variab
 
     if body.source is None or call.author.may_change_nodes:
         return
-    call.identity.authorise_in(SEE_ENV, name)
+    call.identity.authorise_in(VIEW_ENV, name)
     trial = call.follow_up()
     trial.warnings, trial.image_warnings = [], []
     # Check the files in their stored form, with references in place of ciphertext.
@@ -347,7 +359,11 @@ async def authorise_source(call: Call, name: str, body: StackBody, secret_variab
         variables = load_settings(call, name).file_variables
         read = await trio.to_thread.run_sync(
             partial(
-                read_project, name, source or body.source, list_present(call.state, name), stack_variables=variables
+                read_project,
+                name,
+                source or body.source,
+                list_existing_objects(call.state, name),
+                stack_variables=variables,
             )
         )
         if read.compose != body.compose:

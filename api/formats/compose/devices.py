@@ -13,16 +13,16 @@ from msgspec import Struct
 from api.deploy_engine.notes import Note
 from api.deploy_engine.wanted import convert_or_note
 from api.formats.compose.model import ComposeDevice, ComposeService
-from consensus.model.devices import ALL, MOST_DEVICES, NVIDIA, is_cdi_name
+from consensus.model.devices import ALL, MAX_DEVICES, NVIDIA, is_cdi_name
 from consensus.model.quantity import is_count
 
 _VENDORS = {"": None, "nvidia": NVIDIA, "amd": "amd.com"}
 """The CDI (Container Device Interface) vendor for each Docker device driver."""
-_OF_NVIDIA = frozenset(("nvidia", "compat32", "compute", "display", "graphics", "utility", "video"))
+_NVIDIA_CAPABILITIES = frozenset(("nvidia", "compat32", "compute", "display", "graphics", "utility", "video"))
 """NVIDIA-specific capabilities. A container always gets everything in the GPU's CDI file."""
 
 
-class _Request(Struct, frozen=True, forbid_unknown_fields=True):
+class _DeviceRequest(Struct, frozen=True, forbid_unknown_fields=True):
     driver: str = ""
     count: int | str | None = None
     device_ids: list[str | int] = []
@@ -32,9 +32,9 @@ class _Request(Struct, frozen=True, forbid_unknown_fields=True):
 
 def map_devices(place: str, service: ComposeService, notes: list[Note]) -> dict[str, Any]:
     """Return the app fields `devices`, `gpus` and `gpu_vendor` for the service at `place` in the file."""
-    fields: dict[str, Any] = {"devices": list(map(_join, service.devices))}
+    fields: dict[str, Any] = {"devices": list(map(_format_device, service.devices))}
     for where, given in _list_requests(place, service):
-        request = convert_or_note(given, _Request, where, notes)
+        request = convert_or_note(given, _DeviceRequest, where, notes)
         if request is None:
             continue
         try:
@@ -47,7 +47,7 @@ def map_devices(place: str, service: ComposeService, notes: list[Note]) -> dict[
     return fields
 
 
-def _join(device: ComposeDevice) -> str:
+def _format_device(device: ComposeDevice) -> str:
     if not is_cdi_name(device.source):
         return f"{device.source}:{device.target or device.source}:{device.permissions}"
     # Parsing the short syntax splits names such as nvidia.com/gpu=0:1 at the colon, so join them again.
@@ -63,7 +63,7 @@ def _list_requests(place: str, service: ComposeService) -> Iterator[tuple[str, A
         yield f"{place}.deploy.resources.reservations.devices[{i}]", each
 
 
-def _add_request(fields: dict[str, Any], request: _Request) -> None:
+def _add_request(fields: dict[str, Any], request: _DeviceRequest) -> None:
     """Merge a device request into the app's `fields`. Raises ValueError if it is invalid or unsupported."""
     if request.options:
         raise ValueError("`options` are not supported")
@@ -77,9 +77,9 @@ def _add_request(fields: dict[str, Any], request: _Request) -> None:
         return
     if request.driver not in _VENDORS:
         raise ValueError(f"expected the driver nvidia, amd or cdi, got {request.driver!r}")
-    if others := sorted(set(request.capabilities) - {"gpu", "amd", *_OF_NVIDIA}):
+    if others := sorted(set(request.capabilities) - {"gpu", "amd", *_NVIDIA_CAPABILITIES}):
         raise ValueError(f"expected the capabilities of a GPU, got {others[0]!r}; `devices` takes any CDI name")
-    implied = NVIDIA if _OF_NVIDIA.intersection(request.capabilities) else None
+    implied = NVIDIA if _NVIDIA_CAPABILITIES.intersection(request.capabilities) else None
     vendor = _VENDORS[request.driver or "amd" * ("amd" in request.capabilities)] or implied
     if ids:
         fields["devices"] += (f"{vendor or NVIDIA}/gpu={each.strip()}" for text in ids for each in text.split(","))
@@ -94,6 +94,6 @@ def _read_count(count: int | str | None) -> int | str:
     """Parse the `count` of a GPU request. A missing count means all GPUs. Raises ValueError if it is invalid."""
     if count in (None, ALL, -1, "-1"):
         return ALL
-    if not is_count(str(count)) or int(str(count)) > MOST_DEVICES:
+    if not is_count(str(count)) or int(str(count)) > MAX_DEVICES:
         raise ValueError(f"expected all or a number of GPUs, got {count!r}")
     return int(str(count))

@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from api.deploy_engine.notes import Note
 from api.deploy_engine.wanted import convert_or_note
 from api.formats.compose.model import ComposeProject
-from api.formats.compose.routes import EXTENSION, restore_types
+from api.formats.compose.routes import EXTENSION, coerce_scalars
 from consensus.model.app_spec import AppSpec
 
 FIELD = "durable_responses"
 
 
-class _Top(Struct, frozen=True):
+class _TopLevelSettings(Struct, frozen=True):
     durable_responses: bool = False
 
 
@@ -32,10 +32,13 @@ def add_durable_responses(
 
     `apps` is keyed by service name, and must already contain the routes.
     """
-    top = convert_or_note(restore_types(project.extension or {}), _Top, EXTENSION, notes) or _Top()
+    top = (
+        convert_or_note(coerce_scalars(project.extension or {}), _TopLevelSettings, EXTENSION, notes)
+        or _TopLevelSettings()
+    )
     result, is_requested = dict(apps), top.durable_responses
     for name, app in apps.items():
-        own = restore_types(project.services[name].get(EXTENSION) or {})
+        own = coerce_scalars(project.services[name].get(EXTENSION) or {})
         if isinstance(own, dict) and own.get(FIELD, top.durable_responses) is True:
             is_requested = True
             if app.routes:

@@ -33,7 +33,7 @@ from consensus.apply.manual_changes import follow_newest, list_changed_fields, n
 from consensus.apply.stack_objects import capture
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.database_variables import omit_database_variables
-from consensus.model.image_pin import map_tags
+from consensus.model.image_pin import digests_by_image
 from consensus.model.job import JobSpec
 from consensus.model.secret_references import EXPANDED_FIELDS, PREFIX, REFERENCE
 from consensus.model.spec_merge import apply_changes, list_differences
@@ -57,7 +57,7 @@ async def import_stack(call: Call, stack: str) -> Rendering:
     """
     state = call.state
     live, rows = capture(state, stack, ReplacedObjects()), _list_effective_deploys(state, stack)
-    current, start = find_current_deploy(state, stack), _find_underlying(rows)
+    current, start = find_current_deploy(state, stack), _find_last_file_deploy(rows)
     if rows:
         objects, origin, unsized = rows[start].objects, rows[start].source, rows[start].unsized
     else:
@@ -131,7 +131,7 @@ def _list_effective_deploys(state: State, stack: str) -> list[StackDeploy]:
     return rows[::-1]
 
 
-def _find_underlying(rows: list[StackDeploy]) -> int:
+def _find_last_file_deploy(rows: list[StackDeploy]) -> int:
     """Return the index of the newest deploy that came from files rather than from a settings change.
 
     If the history has a gap, return the oldest deploy that is known to use the same files as the newest deploy.
@@ -142,13 +142,13 @@ def _find_underlying(rows: list[StackDeploy]) -> int:
         # A deploy of different files between these two may have been pruned from the history.
         if before.number != row.number - 1 and before.source.commit != row.source.commit:
             break
-        if before.number != row.number - 1 and not row.source.commit and _have_other_images(before, row):
+        if before.number != row.number - 1 and not row.source.commit and _images_differ(before, row):
             break
         index -= 1
     return max(index, 0)
 
 
-def _have_other_images(one: StackDeploy, other: StackDeploy) -> bool:
+def _images_differ(one: StackDeploy, other: StackDeploy) -> bool:
     images = ({name: spec and spec.pinned_image for name, spec in each.objects.apps.items()} for each in (one, other))
     before, after = images
     return any(after.get(name, image) != image for name, image in before.items())
@@ -169,9 +169,12 @@ def _infer_applied(rendered: W, live: Any, earlier: Collection[W]) -> W:
         manual.intersection_update(list_differences(normalize(spec), present))
     applied: W = apply_changes(present, present, normalize(rendered), lambda path, _: path in manual)
     deployed = {
-        tag: found for spec in earlier for tag, found in map_tags(spec).items() if map_tags(live).get(tag) == found
+        tag: found
+        for spec in earlier
+        for tag, found in digests_by_image(spec).items()
+        if digests_by_image(live).get(tag) == found
     }
-    return Pins(map_tags(rendered) | deployed, []).pin_spec(applied)
+    return Pins(digests_by_image(rendered) | deployed, []).pin_spec(applied)
 
 
 async def import_target(call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None) -> Rendering:
@@ -264,7 +267,7 @@ def _remove_settings(spec: W, settings: StackSettings) -> W:
         return replace(container, secrets=[each for each in container.secrets if not is_variable_mount(each)])
 
     spec = replace(restore(spec), sidecars=list(map(restore, spec.sidecars)))
-    spec = follow_newest(unmount(spec).with_sides(unmount))
+    spec = follow_newest(unmount(spec).map_side_containers(unmount))
     if not isinstance(spec, AppSpec):
         return spec
     saved = {route.key for route in settings.get_service(spec.name).routes}
@@ -290,7 +293,7 @@ def _remove_false_references(own: Any, read: Any, suspects: Collection[str]) -> 
         return own
     match own:
         case str():
-            return read if own != read and _is_concealed(own, read, suspects) else own
+            return read if own != read and _has_inserted_reference(own, read, suspects) else own
         case list() if len(own) == len(read):
             return [_remove_false_references(*pair, suspects) for pair in zip(own, read, strict=True)]
         case dict():
@@ -304,7 +307,7 @@ def _remove_false_references(own: Any, read: Any, suspects: Collection[str]) -> 
     return own
 
 
-def _is_concealed(own: str, read: str, suspects: Collection[str]) -> bool:
+def _has_inserted_reference(own: str, read: str, suspects: Collection[str]) -> bool:
     if len(REFERENCE.findall(own)) <= len(REFERENCE.findall(read)):
         return False
     return fnmatch.fnmatchcase(read, "".join(_list_pattern_parts(own, suspects)))

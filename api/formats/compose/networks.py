@@ -11,8 +11,8 @@ from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 
 _DEFAULT = "default"
-_ONE_OVERLAY = "ignored: all networks share the addresses and settings of the cluster's overlay"
-_DRIVERS = (None, "", "default", "bridge", "overlay")
+_SHARED_OVERLAY_WARNING = "ignored: all networks share the addresses and settings of the cluster's overlay"
+_SUPPORTED_DRIVERS = (None, "", "default", "bridge", "overlay")
 """Docker network drivers that behave like the cluster's networks."""
 
 
@@ -60,14 +60,14 @@ def check_drivers(project: ComposeProject) -> Iterator[Note]:
     for name, network in project.networks.items():
         if network is None or network.external:
             continue
-        if network.driver not in _DRIVERS:
+        if network.driver not in _SUPPORTED_DRIVERS:
             message = "ignored: containers have addresses of the cluster, not of the nodes' network"
             yield Note(f"networks.{name}.driver", message)
         for key in ("driver_opts", "ipam", "labels", "enable_ipv6"):
             if getattr(network, key):
-                yield Note(f"networks.{name}.{key}", _ONE_OVERLAY)
+                yield Note(f"networks.{name}.{key}", _SHARED_OVERLAY_WARNING)
         if network.enable_ipv4 is False:
-            yield Note(f"networks.{name}.enable_ipv4", _ONE_OVERLAY)
+            yield Note(f"networks.{name}.enable_ipv4", _SHARED_OVERLAY_WARNING)
 
 
 def check_addresses(name: str, service: ComposeService) -> Iterator[Note]:

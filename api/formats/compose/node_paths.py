@@ -13,18 +13,18 @@ import trio
 
 from api.containers.each_node import call_nodes
 from api.dispatch.call import Call
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from consensus.model.namespace import short
-from consensus.model.node import MOST_HOST_PATHS
+from consensus.model.node import MAX_HOST_PATHS
 from consensus.model.workload import WorkloadSpec
 from runtime.volumes.host_paths import FIND_PATHS
 
-_OF_SYSTEM = re.compile(r"/|/(dev|etc|lib|proc|run|sys|usr|var/(lib/docker|log|run))(/.*)?")
+_SYSTEM_PATH = re.compile(r"/|/(dev|etc|lib|proc|run|sys|usr|var/(lib/docker|log|run))(/.*)?")
 """System paths, for which the author does mean the machine that runs the container."""
-_PATIENCE_S = 2.0
+_LOOKUP_TIMEOUT_S = 2.0
 
 
-async def warn_of_node_paths(call: Call, apps: Iterable[WorkloadSpec]) -> list[str]:
+async def warn_about_host_paths(call: Call, apps: Iterable[WorkloadSpec]) -> list[str]:
     """Check which nodes have the host paths that `apps` mount, and return warnings about likely surprises."""
     users: dict[str, list[str]] = {}
     for app in apps:
@@ -32,10 +32,10 @@ async def warn_of_node_paths(call: Call, apps: Iterable[WorkloadSpec]) -> list[s
             users.setdefault(path, []).append(short(app.name))
     if not users:
         return []
-    paths = list(users)[:MOST_HOST_PATHS]
+    paths = list(users)[:MAX_HOST_PATHS]
     found: dict[str, list[str]] = {}
     is_known = False
-    with trio.move_on_after(_PATIENCE_S):
+    with trio.move_on_after(_LOOKUP_TIMEOUT_S):
         found, silent = await call_nodes(call.state, call.deps.nodes, None, FIND_PATHS, paths)
         is_known = not silent
     warnings = []
@@ -43,7 +43,7 @@ async def warn_of_node_paths(call: Call, apps: Iterable[WorkloadSpec]) -> list[s
         names, having = ", ".join(users[path]), [node for node, existing in found.items() if path in existing]
         start = f"{path} is a path of the nodes, and its files on your machine are not sent"
         way_out = f"run `mkdir -p {shlex.quote(path)}` on the node that is to keep the files, or use a volume"
-        is_of_system = _OF_SYSTEM.fullmatch(normal(path)) is not None
+        is_of_system = _SYSTEM_PATH.fullmatch(normalize_path(path)) is not None
         if not having and is_known:
             warnings.append(f"{start}. No node has it, so {names} will wait" + ("" if is_of_system else f": {way_out}"))
         elif is_of_system:

@@ -22,16 +22,16 @@ from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.variable_access import select_secret_values
-from api.deploy_engine.wanted import Owner, Wanted
+from api.deploy_engine.wanted import DesiredObjects, Owner
 from api.dispatch.call import Call
 from api.formats.compose.decrypted_files import separate_decrypted
-from api.formats.compose.strangers import spare_strangers
+from api.formats.compose.strangers import protect_other_projects
 from api.formats.compose.translation import translate_stack
 from api.http.errors import InvalidRequest
 from api.repeatable import RANDOM
 from api.specs.kept_images import RunningImages
 from api.views.stack import LABEL
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
@@ -45,7 +45,7 @@ from consensus.store.state import State
 from runtime.engine.image_facts import ImageFacts
 
 _KINDS: Mapping[str, Literal["secret", "config-file"]] = {"secrets": "secret", "config_files": "config-file"}
-_Data = tuple[str, str]
+_DataKey = tuple[str, str]
 """Identifies a secret or a config file as (table, name)."""
 
 
@@ -102,7 +102,7 @@ async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_varia
     if whole.refusals:
         raise InvalidRequest("; ".join(map(str, whole.refusals)))
     settings = load_settings(call, stack)
-    whole, _ = spare_strangers(call.state, stack, replace(whole, settings=settings), is_asked=True)
+    whole, _ = protect_other_projects(call.state, stack, replace(whole, settings=settings), is_asked=True)
     service = body.service.lower()
     own = next((spec for spec in whole.workloads if service in (each.name for _, each in spec.containers)), None)
     if own is None:
@@ -114,13 +114,15 @@ async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_varia
     provenance = Provenance(referenced=settings.secret_variables)
     whole = await render_files(call, stack, replace(whole, notes=()), variables, provenance, labels=None, prune=False)
     # The service is planned, too, so that it gets the image that a deploy would give it.
-    chosen = replace(_select(whole, {own.name, *needed}), starts=True, pulls=body.pull)
+    chosen = replace(_select_workloads(whole, {own.name, *needed}), starts=True, pulls=body.pull)
     plan, warnings = await prepare(call, stack, chosen, seen, owner=Owner(LABEL, stack))
 
     spec = _extract_service(plan, own.name, service)
     if own.sidecars:
         warnings.append(f"{service} gets a network of its own, and not that of the services with which it shares one")
-    wanted, spec, temporary = _protect_shared_data(plan, _select(plan.wanted, needed, also=[spec]), spec, warnings)
+    wanted, spec, temporary = _protect_shared_data(
+        plan, _select_workloads(plan.wanted, needed, also=[spec]), spec, warnings
+    )
     # Skip volume updates, which would restart the deployed services that use the volumes.
     planned = await trio.to_thread.run_sync(plan.replan, wanted)
     warnings += await trio.to_thread.run_sync(check_writers, plan.state, stack, planned, wanted.project)
@@ -136,7 +138,7 @@ async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_varia
     )
 
 
-def _list_dependencies(wanted: Wanted, spec: AppSpec | JobSpec) -> set[str]:
+def _list_dependencies(wanted: DesiredObjects, spec: AppSpec | JobSpec) -> set[str]:
     found, unvisited = set[str](), [spec]
     while unvisited:
         new = ({each.app for each in unvisited.pop().depends_on} & wanted.apps.keys()) - found - {spec.name}
@@ -145,15 +147,17 @@ def _list_dependencies(wanted: Wanted, spec: AppSpec | JobSpec) -> set[str]:
     return found
 
 
-def _list_data(specs: Iterable[WorkloadSpec]) -> set[_Data]:
-    found = set[_Data]()
+def _list_data(specs: Iterable[WorkloadSpec]) -> set[_DataKey]:
+    found = set[_DataKey]()
     for spec in specs:
         found |= {(table, mount.name) for table in _KINDS for mount in data_uses.list_data_mounts(spec, table)}
         found |= {("secrets", name) for name in data_uses.list_route_logins(spec)}
     return found
 
 
-def _select(wanted: Wanted, names: Collection[str], also: Iterable[WorkloadSpec] = ()) -> Wanted:
+def _select_workloads(
+    wanted: DesiredObjects, names: Collection[str], also: Iterable[WorkloadSpec] = ()
+) -> DesiredObjects:
     """Narrow `wanted` to the named apps and jobs, and the data that they and the specs in `also` need."""
     specs = [*(spec for spec in wanted.workloads if spec.name in names), *also]
     data, volumes = _list_data(specs), {mount.name for spec in specs for mount in spec.all_volumes}
@@ -174,15 +178,15 @@ def _extract_service(plan: Plan, workload: str, service: str) -> AppSpec:
     planned, state = plan.wanted.apps.get(workload) or plan.wanted.jobs[workload], plan.state
     key = find_or_make_key(map_namespaces(state, "apps", "jobs"), plan.stack, workload)
     running: list[WorkloadSpec] = [state.jobs[key].spec] if key in state.jobs else []
-    running += [find_coming_spec(state, state.apps[key])] if key in state.apps else []
+    running += [find_target_spec(state, state.apps[key])] if key in state.apps else []
     spec = RunningImages(state, running).keep(planned.task_spec if isinstance(planned, JobSpec) else planned)
     side = next((each for each in spec.sidecars if each.name == service), spec)
     return replace(spec, sidecars=[], **{name: getattr(side, name) for name in SETTINGS})
 
 
 def _protect_shared_data(
-    plan: Plan, wanted: Wanted, spec: AppSpec, warnings: list[str]
-) -> tuple[Wanted, AppSpec, list[_Data]]:
+    plan: Plan, wanted: DesiredObjects, spec: AppSpec, warnings: list[str]
+) -> tuple[DesiredObjects, AppSpec, list[_DataKey]]:
     """Skip updates of secrets and config files that would restart services outside `wanted`.
 
     `spec` mounts temporary copies with the new values instead.
@@ -190,7 +194,7 @@ def _protect_shared_data(
     renewed = {(each.kind, each.name) for each in plan.changes if each.verb == "update"}
     contents = {"secrets": dict(wanted.secrets), "config_files": dict(wanted.configs)}
     of_service, of_dependencies, suffix = _list_data([spec]), _list_data(wanted.workloads), RANDOM.randbytes(4).hex()
-    copies: dict[_Data, str] = {}
+    copies: dict[_DataKey, str] = {}
     for table, name in sorted(each for each in of_service | of_dependencies if (_KINDS[each[0]], each[1]) in renewed):
         if not (others := sorted(_list_users(plan.state, plan.stack, table, name) - wanted.apps.keys())):
             continue

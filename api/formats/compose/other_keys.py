@@ -8,32 +8,32 @@ from typing import Any
 from api.deploy_engine.notes import Note
 
 _NO_EFFECT = "ignored: it has no effect on containers that run in the background"
-_TUNING = "ignored: the node's defaults apply"
-IGNORED: Mapping[str, str] = {
+_TUNING_IGNORED = "ignored: the node's defaults apply"
+IGNORED_KEYS: Mapping[str, str] = {
     "annotations": "ignored: use labels",
     "attach": _NO_EFFECT,
-    "blkio_config": _TUNING,
-    "cgroup": _TUNING,
-    "cgroup_parent": _TUNING,
-    "cpu_count": _TUNING,
-    "cpu_percent": _TUNING,
-    "cpu_period": _TUNING,
-    "cpu_quota": _TUNING,
-    "cpu_rt_period": _TUNING,
-    "cpu_rt_runtime": _TUNING,
-    "cpu_shares": _TUNING,
+    "blkio_config": _TUNING_IGNORED,
+    "cgroup": _TUNING_IGNORED,
+    "cgroup_parent": _TUNING_IGNORED,
+    "cpu_count": _TUNING_IGNORED,
+    "cpu_percent": _TUNING_IGNORED,
+    "cpu_period": _TUNING_IGNORED,
+    "cpu_quota": _TUNING_IGNORED,
+    "cpu_rt_period": _TUNING_IGNORED,
+    "cpu_rt_runtime": _TUNING_IGNORED,
+    "cpu_shares": _TUNING_IGNORED,
     "develop": _NO_EFFECT,
     "domainname": "ignored: use hostname",
-    "isolation": _TUNING,
-    "mac_address": _TUNING,
-    "mem_swappiness": _TUNING,
-    "oom_kill_disable": _TUNING,
+    "isolation": _TUNING_IGNORED,
+    "mac_address": _TUNING_IGNORED,
+    "mem_swappiness": _TUNING_IGNORED,
+    "oom_kill_disable": _TUNING_IGNORED,
     "platform": "ignored: a node with the architecture of the image is chosen",
     "pull_refresh_after": "ignored: use pull_policy",
-    "storage_opt": _TUNING,
+    "storage_opt": _TUNING_IGNORED,
 }
 """Keys that cause a warning, because a service works nearly the same without them."""
-REFUSED: Mapping[str, str] = {
+REFUSED_KEYS: Mapping[str, str] = {
     "credential_spec": "not supported: it is for Windows containers",
     "device_cgroup_rules": "not supported: list the devices in `devices`",
     "external_links": "not supported: put both services into a network with `external: true`",
@@ -49,7 +49,7 @@ REFUSED: Mapping[str, str] = {
 """Keys that make the deploy fail, because a service may not work without them."""
 
 
-def _note_on_build(place: str, image: str | None) -> Note:
+def _check_build_key(place: str, image: str | None) -> Note:
     build = "`hivemind stack deploy` and `hivemind image build` build images"
     if image:
         return Note(f"{place}.build", f"ignored: the service gets {image} as it is; {build}")
@@ -66,9 +66,9 @@ def check_keys(place: str, service: Mapping[str, Any], known: frozenset[str]) ->
         if key in known or key.startswith("x-") or value in (None, False, [], {}, ""):
             continue
         if key == "build":
-            notes.append(_note_on_build(place, service.get("image")))
-        elif key in IGNORED:
-            notes.append(Note(f"{place}.{key}", IGNORED[key]))
+            notes.append(_check_build_key(place, service.get("image")))
+        elif key in IGNORED_KEYS:
+            notes.append(Note(f"{place}.{key}", IGNORED_KEYS[key]))
         else:
-            notes.append(Note(f"{place}.{key}", REFUSED.get(key, "unknown key"), refused=True))
+            notes.append(Note(f"{place}.{key}", REFUSED_KEYS.get(key, "unknown key"), refused=True))
     return notes

@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import ComposeContent, Wanted, convert_or_note
+from api.deploy_engine.wanted import ComposeContent, DesiredObjects, convert_or_note
 from api.formats.compose.aliases import map_aliases
 from api.formats.compose.databases import add_databases, suggest_databases
 from api.formats.compose.durable_responses import add_durable_responses
@@ -18,9 +18,9 @@ from api.formats.compose.model import ComposeProject, ComposeService, ComposeVol
 from api.formats.compose.networks import Networks, check_addresses, check_drivers
 from api.formats.compose.other_keys import check_keys
 from api.formats.compose.progress_deadline import add_progress_deadlines
-from api.formats.compose.routes import Routed, add_routes
+from api.formats.compose.routes import RoutedApps, add_routes
 from api.formats.compose.schedules import drop_server_settings, make_jobs, read_schedules
-from api.formats.compose.service import ServiceMapping
+from api.formats.compose.service import ServiceTranslator
 from api.formats.compose.shared_network import join_shared_networks
 from api.formats.compose.traefik_static import is_traefik
 from api.formats.compose.volume_settings import read_volume_policies
@@ -29,12 +29,14 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.expansion import Allowance, get_allowance, limit_document
 from consensus.model.volume import Volume
 
-_HONOURED = frozenset(ComposeService.__struct_encode_fields__)
+_SUPPORTED_KEYS = frozenset(ComposeService.__struct_encode_fields__)
 _NFS_OPTION = "addr="
 
 
 @limit_document("shared names, routes and warnings")
-def translate_project(project: ComposeProject, stack: str, *, proxy: str = "", has_route_rules: bool = True) -> Wanted:
+def translate_project(
+    project: ComposeProject, stack: str, *, proxy: str = "", has_route_rules: bool = True
+) -> DesiredObjects:
     """Return the objects that `project` describes.
 
     Unsupported settings are reported in the result's `notes`. `proxy` and `has_route_rules` are as in `add_routes`.
@@ -52,7 +54,7 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "", h
         place = f"services.{name}"
         # Inherited mounts and external names were shared objects until here, so count their size now.
         shared.spend_tree((service.volumes, service.secrets, service.configs))
-        mapping = ServiceMapping(name, service, stack, allowance)
+        mapping = ServiceTranslator(name, service, stack, allowance)
         spec = replace(mapping.make_app(), **networks.make_fields(service))
         notes += mapping.notes
         # The spec may share strings with other services, and encoding copies them. Ports were already counted.
@@ -83,7 +85,7 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "", h
         notes.append(Note("services", f"{message}: {', '.join(sorted(limited))}"))
     volumes, external = _translate_volumes(project, stack, notes)
     policies = read_volume_policies(project, volumes, apps, notes)
-    return Wanted(
+    return DesiredObjects(
         apps=apps,
         jobs=jobs,
         pins_jobs=True,
@@ -112,12 +114,12 @@ def _route_services(
     *,
     proxy: str,
     has_route_rules: bool,
-) -> Routed:
+) -> RoutedApps:
     """Add routes to `apps`, taking into account the services that a partial deploy leaves out."""
     given = {name: each for name, each in project.unselected.items() if name not in project.services}
     found: list[Note] = []
     others, allowance = _select_services(replace(project, services=given), found), Allowance("ranges of ports")
-    unselected = {name: ServiceMapping(name, each, stack, allowance).make_app() for name, each in others.items()}
+    unselected = {name: ServiceTranslator(name, each, stack, allowance).make_app() for name, each in others.items()}
     routes = add_routes(
         {**project.services, **given},
         {**apps, **unselected},
@@ -143,9 +145,9 @@ def _select_services(project: ComposeProject, notes: list[Note]) -> dict[str, Co
     services = {}
     for name, given in project.services.items():
         place = f"services.{name}"
-        notes += check_keys(place, given, _HONOURED)
+        notes += check_keys(place, given, _SUPPORTED_KEYS)
         if given.get("image"):
-            known = {key: value for key, value in given.items() if key in _HONOURED}
+            known = {key: value for key, value in given.items() if key in _SUPPORTED_KEYS}
             service = convert_or_note(known, ComposeService, place, notes)
             if service is not None:
                 services[name] = _apply_external_names(service, project)

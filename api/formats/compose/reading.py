@@ -13,7 +13,7 @@ from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.loader.build_secrets import drop_build_secrets
 from api.formats.compose.loader.built_images import name_image
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.loading import GROWTH, Project, load
+from api.formats.compose.loader.loading import EXPANSION_CAUSES, Project, load
 from api.formats.compose.loader.local_files import embed_local_files
 from api.formats.compose.loader.mount_layout import MountLayout
 from api.formats.compose.loader.sources import write
@@ -22,7 +22,7 @@ from api.http.errors import InvalidRequest
 from consensus.model.cluster_image import tagged
 from consensus.model.expansion import Allowance, TooLarge
 
-_WAY_OUT = "`hivemind stack deploy` sends the files of its folder, too"
+_MISSING_FILES_HINT = "`hivemind stack deploy` sends the files of its folder, too"
 
 
 def read_project(
@@ -56,7 +56,7 @@ def read_project(
 
         def read(path: Path) -> bytes:
             if path not in given:
-                raise FileNotFoundError(2, f"the node does not have this file; {_WAY_OUT}")
+                raise FileNotFoundError(2, f"the node does not have this file; {_MISSING_FILES_HINT}")
             return path.read_bytes()
 
         try:
@@ -69,18 +69,20 @@ def read_project(
                 stack_variables=stack_variables,
                 secret_values=secret_values,
             )
-            project = _add_present(drop_build_secrets(loaded), given, present)
+            project = _reuse_existing_secrets_and_images(drop_build_secrets(loaded), given, present)
             volumes = {each: each in present.get("folders", ()) for each in present.get("volumes", ())}
             missing = list(_find_missing_files(project, root, given, volumes))
             if missing:
-                raise InvalidRequest(f"file: {'; '.join(missing)}: the node does not have these files; {_WAY_OUT}")
+                raise InvalidRequest(
+                    f"file: {'; '.join(missing)}: the node does not have these files; {_MISSING_FILES_HINT}"
+                )
             access = {root / path: file.get_access() for path, file in files.all.items()}
             embedded = embed_local_files(project, root, volumes, copies=False, get_access=access.__getitem__)
         except (ComposeError, TooLarge, OSError) as error:
             raise InvalidRequest(f"file: {str(error).replace(f'{folder}/', '')}") from None
         created = set(embedded.document.get("volumes", {})) - set(project.document.get("volumes", {}))
         notes = [
-            f"the folder of volume {volume} is empty at first; {_WAY_OUT}"
+            f"the folder of volume {volume} is empty at first; {_MISSING_FILES_HINT}"
             for volume in sorted(created - set(present.get("volumes", ())))
             if not is_whole
         ]
@@ -92,7 +94,9 @@ def read_project(
         )
 
 
-def _add_present(project: Project, given: Collection[Path], present: Mapping[str, Collection[str]]) -> Project:
+def _reuse_existing_secrets_and_images(
+    project: Project, given: Collection[Path], present: Mapping[str, Collection[str]]
+) -> Project:
     """Return `project` with the stack's existing secrets and built images in place of missing sources."""
     secrets = {
         key: {"external": True}
@@ -124,7 +128,9 @@ def _find_missing_files(
     project: Project, folder: Path, given: Collection[Path], volumes: Mapping[str, bool]
 ) -> Iterator[str]:
     # Clear `beside`, because its paths would refer to this node's files.
-    layout = MountLayout(replace(project, beside=frozenset()), folder, volumes, Allowance(GROWTH), copies=False)
+    layout = MountLayout(
+        replace(project, beside=frozenset()), folder, volumes, Allowance(EXPANSION_CAUSES), copies=False
+    )
     for kind in ("secrets", "configs"):
         for name, item in project.document.get(kind, {}).items():
             if "file" in item and Path(item["file"]) not in given:

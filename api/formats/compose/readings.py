@@ -18,19 +18,19 @@ from api.deploy_engine.render.variables import Readings
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.variable_access import select_secret_values
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.loader.built_images import MARKER, PUBLIC_PREFIXES, name_image
+from api.formats.compose.loader.built_images import GENERATED_MARKER, PUBLIC_PREFIXES, name_image
 from api.formats.compose.secret_fields import map_shown_values
-from api.formats.compose.translation import list_present, translate_stack
+from api.formats.compose.translation import list_existing_objects, translate_stack
 from consensus.model.database_variables import FALLBACK_PREFIX
-from consensus.model.secret_references import describe_build_argument, describe_shown, list_variables
+from consensus.model.secret_references import describe_build_argument, describe_exposure, list_variables
 
 BuildArguments = dict[str, dict[str, Any]]
 
 
-class Reading(Struct, frozen=True, kw_only=True):
+class InterpolatedProject(Struct, frozen=True, kw_only=True):
     """The result of parsing and translating a stack's files with one set of `variables`.
 
     Attributes:
@@ -43,7 +43,7 @@ class Reading(Struct, frozen=True, kw_only=True):
     variables: Mapping[str, str]
     document: dict[str, Any]
     arguments: BuildArguments
-    objects: Wanted
+    objects: DesiredObjects
     revealed: dict[str, str]
     interpreted: frozenset[str]
 
@@ -55,7 +55,7 @@ async def read_files(
     variables: Mapping[str, str],
     secret_variables: Variables,
     new_secrets: Collection[str] = (),
-) -> Reading:
+) -> InterpolatedProject:
     """Parse and translate a stack's files without building images.
 
     `new_secrets` names the secrets that the request creates. Like existing secrets, they need no source file. Raises
@@ -64,7 +64,7 @@ async def read_files(
     from api.formats.compose.reading import read_project
 
     state = call.state
-    present = {**list_present(state, stack), "images": (), "builds": ()}
+    present = {**list_existing_objects(state, stack), "images": (), "builds": ()}
     present["secrets"] = {*present["secrets"], *new_secrets}
     # These values are the same for every read, so fields that the loader fills from them change only at the next
     # deploy.
@@ -73,12 +73,14 @@ async def read_files(
         partial(read_project, stack, files, present, stack_variables=variables, secret_values=known)
     )
     messages = {warning.rpartition(": ")[2] for warning in read.warnings}
-    interpreted = frozenset(name for name in known if {describe_shown(name), describe_build_argument(name)} & messages)
-    document, arguments = read.compose, take_builds(stack, read.compose, variables)
+    interpreted = frozenset(
+        name for name in known if {describe_exposure(name), describe_build_argument(name)} & messages
+    )
+    document, arguments = read.compose, extract_builds(stack, read.compose, variables)
     values = select_secret_values(call, stack, document, secret_variables)
     objects = await trio.to_thread.run_sync(partial(translate_stack, state, document, stack, secret_values=values))
     revealed = map_shown_values(objects, values)
-    return Reading(
+    return InterpolatedProject(
         variables=variables,
         document=document,
         arguments=arguments,
@@ -88,7 +90,7 @@ async def read_files(
     )
 
 
-def take_builds(stack: str, document: dict[str, Any], variables: Mapping[str, str]) -> BuildArguments:
+def extract_builds(stack: str, document: dict[str, Any], variables: Mapping[str, str]) -> BuildArguments:
     """Replace each build in `document` by the name of its image. Return the build arguments by service."""
     arguments: BuildArguments = {}
     for name, service in document["services"].items():
@@ -96,13 +98,13 @@ def take_builds(stack: str, document: dict[str, Any], variables: Mapping[str, st
             service["image"] = name_image(stack, name, service)
             build = service.pop("build")
             arguments[name] = dict(build.get("args") or {})
-            if build.get("dockerfile_inline", "").startswith(MARKER):
+            if build.get("dockerfile_inline", "").startswith(GENERATED_MARKER):
                 # The next deploy generates the Dockerfile with these as arguments.
                 arguments[name] |= {key: text for key, text in variables.items() if key.startswith(PUBLIC_PREFIXES)}
     return arguments
 
 
-def compare_readings(original: Reading, present: Reading) -> Readings:
+def compare_interpolations(original: InterpolatedProject, present: InterpolatedProject) -> Readings:
     """Compare two interpolations of a stack's files, and return the input for rendering its specs.
 
     The result also lists the changed variables that take effect only after a build or a deploy of the files.

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from api.formats.compose.traefik_labels import is_true, unescape_dollars
-from api.formats.compose.url_patterns import ANY_REST, Unreadable, UrlPattern
+from api.formats.compose.url_patterns import ANY_SUFFIX, Unreadable, UrlPattern
 from consensus.model.http_route import Redirect
 
 WELL_KNOWN = "/.well-known/"
@@ -38,7 +38,7 @@ def translate_redirect(options: Mapping[str, str], domain: str, *, has_tls: bool
         return None
 
     try:
-        target = find_target(f"/{ANY_REST}")
+        target = find_target(f"/{ANY_SUFFIX}")
     except Unreadable:
         paths = pattern.list_paths()
         # A pattern anchored at its end protects nothing, because any query string bypasses it.
@@ -48,8 +48,8 @@ def translate_redirect(options: Mapping[str, str], domain: str, *, has_tls: bool
         return {path: _redirect_path(to, status) for path, to in targets.items() if to is not None}
     if target is None:
         return {}
-    to = target.removesuffix(f"/{ANY_REST}")
-    if ANY_REST in to:
+    to = target.removesuffix(f"/{ANY_SUFFIX}")
+    if ANY_SUFFIX in to:
         raise ValueError("a redirect can keep the path only at the end of its address")
     if to.partition("://")[2].partition("/")[0].lower() == domain:
         raise ValueError(f"{domain} is not redirected to itself")

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from api.deploy_engine.changes import as_request
 from api.deploy_engine.render.stack import load_source, render
 from api.deploy_engine.settings_store import load_settings
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.import_0_7 import import_stack
 from api.formats.compose.stored_stack import StoredStack
 from consensus.apply.stack_objects import list_rows
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import STACK_SETTINGS
 from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_settings import StackSettings
@@ -58,11 +58,11 @@ async def render_running(call: Call, stack: str) -> tuple[StackSettings, Renderi
     return rendered.settings, rendering
 
 
-def describe_running(state: State, stack: str) -> Wanted:
+def describe_running(state: State, stack: str) -> DesiredObjects:
     """Return the stack's deployed apps and jobs, with their images and secrets, as of the end of any rollout."""
-    apps = (as_request(state, find_coming_spec(state, app)) for app in list_rows(state, "apps", stack))
+    apps = (as_request(state, find_target_spec(state, app)) for app in list_rows(state, "apps", stack))
     jobs = (as_request(state, job.spec) for job in list_rows(state, "jobs", stack))
-    return Wanted(
+    return DesiredObjects(
         apps={spec.name: spec for spec in apps},
         jobs={spec.name: spec for spec in jobs},
         volumes={},

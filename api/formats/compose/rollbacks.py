@@ -12,11 +12,11 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.checkpoints import list_names, make_id, note_objects
+from api.deploy_engine.checkpoints import capture_objects, list_names, make_id
 from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin, plan_rendering
-from api.deploy_engine.execution import Deployed, describe_object, execute, rehearse_plan
+from api.deploy_engine.execution import Deployed, describe_object, dry_run_plan, execute
 from api.deploy_engine.layer_data import warn_of_layer_data
-from api.deploy_engine.outdated_jobs import note_outdated_jobs
+from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
 from api.deploy_engine.restoring import keep_rotations, omit_objects, omit_stops, plan_rollback
 from api.deploy_engine.reverts import warn_of_lost_routes
 from api.deploy_engine.stages import Plan
@@ -28,12 +28,12 @@ from api.formats.compose.settings_rollback import (
     RestoredSettings,
     restore_all_settings,
     restore_settings,
-    revert_own_settings,
+    revert_deploy_settings,
 )
-from api.formats.compose.stored_files import plan_earlier_files
+from api.formats.compose.stored_files import plan_restore_files
 from api.http.errors import Conflict
 from api.resources.names import get_read_need
-from api.specs.stored_inputs import rely_on
+from api.specs.stored_inputs import limit_to_author_permissions
 from api.views.stack import find_files_secret
 from consensus.apply.stack_objects import map_stopped
 from consensus.commands import AnyCommand, SetStackCheckpoint
@@ -43,11 +43,11 @@ from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
 from consensus.queries import data_uses
-from consensus.queries.delegates import has_power
+from consensus.queries.delegates import has_node_privileges
 from consensus.queries.stack_deploys import find_row, list_deploys
 from consensus.queries.stack_drift import list_members
 from consensus.queries.stack_state import find_current_deploy
-from consensus.rights.access import SEE_ENV
+from consensus.rights.access import VIEW_ENV
 from consensus.store.state import State
 
 
@@ -87,7 +87,7 @@ async def prepare_rollback(
     elif is_by_person or state.feature_level < STORED_SOURCES or not isinstance(undone := row or undone, StackDeploy):
         settings = await restore_all_settings(call, stack, replaced)
     else:
-        settings = await revert_own_settings(call, replaced, undone)
+        settings = await revert_deploy_settings(call, replaced, undone)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,
@@ -104,14 +104,14 @@ async def prepare_rollback(
     warnings += settings.warnings
     if failed is None:
         warnings += await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes))
-    before = note_objects(state, stack, list_names(plan.changes)) if failed is None else known.earlier
+    before = capture_objects(state, stack, list_names(plan.changes)) if failed is None else known.earlier
     checkpoint = None if before is None else StackCheckpoint(stack=stack, id=make_id(), before=before)
     # A git-deployed stack records no failure here, since its status already shows the failed pipeline run.
     if failed and not known.is_of_run:
         secret = find_files_secret(state, stack)
         failure = FailedDeploy(names=list(failed), began_at_s=0.0 if secret is None else secret.updated_at_s)
         checkpoint = StackCheckpoint(stack=stack, id=make_id(), before=before or ReplacedObjects(), failure=failure)
-    files = await plan_earlier_files(call, stack, known.before.files_version)
+    files = await plan_restore_files(call, stack, known.before.files_version)
     return Rollback(plan, warnings, {**files, **settings.operations}, SetStackCheckpoint(stack, checkpoint))
 
 
@@ -165,7 +165,7 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
 
 async def _queue_rollback(call: Call, known: StackCheckpoint, plan: Plan) -> Deployed:
     """Queue the rollback for the leader, which plans it again once the running migration or restore ends."""
-    await rehearse_plan(call, plan.changes, applied=False)
+    await dry_run_plan(call, plan.changes, applied=False)
     row = make_row(plan, call.author, DeploySource(), mode="immediate", status=StackDeployStatus.QUEUED)
     pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
     row = replace(row, source=DeploySource(kind="rollback"), checkpoint=known.id)
@@ -183,13 +183,13 @@ class DeployRollback(Struct, frozen=True):
     files: Mapping[str, Operation]
 
 
-async def prepare_return(call: Call, row: StackDeploy, *, restores_added: bool = False) -> DeployRollback:
+async def prepare_rollback_to_deploy(call: Call, row: StackDeploy, *, restores_added: bool = False) -> DeployRollback:
     """Plan a rollback to a deploy in the stack's history. Raises ApiError.
 
     For `restores_added`, see `choose_settings`.
     """
     state, stack = call.state, row.stack
-    call.identity.authorise_in(SEE_ENV, stack)
+    call.identity.authorise_in(VIEW_ENV, stack)
     rely_on_mounted_data(call, stack, row.objects)
     objects = omit_stops(state, stack, add_deletions(state, stack, row.objects))
     settings = await restore_settings(call, stack, objects, row, restores_added=restores_added)
@@ -213,7 +213,7 @@ async def prepare_return(call: Call, row: StackDeploy, *, restores_added: bool =
         *settings.warnings,
         *await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes)),
     ]
-    files = await plan_earlier_files(call, stack, row.objects.files_version)
+    files = await plan_restore_files(call, stack, row.objects.files_version)
     return DeployRollback(row, plan, settings, warnings, files)
 
 
@@ -223,7 +223,7 @@ async def deploy_rollback(call: Call, rollback: DeployRollback, timeout_s: float
     source = DeploySource(kind="rollback", restores=row.number, commit=row.source.commit, template=row.source.template)
     submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
     if dry_run:
-        await rehearse_plan(call, plan.changes, more, applied=not must_queue(plan, submission))
+        await dry_run_plan(call, plan.changes, more, applied=not must_queue(plan, submission))
         done = Deployed(
             list(map(describe_object, plan.changes)), [each.warning for each in plan.changes if each.warning]
         )
@@ -234,7 +234,7 @@ async def deploy_rollback(call: Call, rollback: DeployRollback, timeout_s: float
 
 def _warn_of_jobs(call: Call, plan: Plan) -> list[str]:
     may_read = call.identity.reach(get_read_need("jobs")).holds
-    return list(map(str, note_outdated_jobs(plan.state, plan.stack, plan.changes, may_read)))
+    return list(map(str, warn_of_outdated_jobs(plan.state, plan.stack, plan.changes, may_read)))
 
 
 def add_deletions(state: State, stack: str, recorded: ReplacedObjects) -> ReplacedObjects:
@@ -252,9 +252,9 @@ def rely_on_mounted_data(call: Call, stack: str, objects: ReplacedObjects) -> No
     Once a privileged service is deleted, any member can overwrite the secrets and config files that it mounted.
     """
     for spec in (*objects.apps.values(), *objects.jobs.values()):
-        for table in data_uses.FIELDS if spec is not None and has_power(call.state, spec) else ():
+        for table in data_uses.FIELDS if spec is not None and has_node_privileges(call.state, spec) else ():
             assert spec is not None
             for mount in data_uses.list_data_mounts(spec, table):
                 data = find_row(call.state, table, stack, mount.name)
                 if data is not None and (mount.used_version or data.version) in data.versions:
-                    rely_on(call, data, stack, mount.used_version or 0)
+                    limit_to_author_permissions(call, data, stack, mount.used_version or 0)

@@ -14,12 +14,12 @@ from api.deploy_engine.wanted import ComposeContent, convert_or_note
 from api.formats.compose import traefik
 from api.formats.compose.loader.scalars import FLAGS
 from api.formats.compose.model import ComposeService
-from api.formats.compose.traefik_labels import read_declared
-from api.formats.compose.traefik_overlaps import Claim, Translated, close_overlaps
-from api.formats.compose.traefik_static import Static, read_static
+from api.formats.compose.traefik_labels import read_label_definitions
+from api.formats.compose.traefik_overlaps import RouterClaim, TranslatedRoute, restrict_overlapping_routes
+from api.formats.compose.traefik_static import StaticConfig, read_static_config
 from api.http.body_values import inspect_type
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.http_route import HttpRoute, route_fields
+from consensus.model.http_route import HttpRoute, parse_route_shorthand
 
 EXTENSION = "x-hivemind"
 SCHEDULE_FIELDS = (
@@ -56,7 +56,7 @@ class _Extension(Struct, frozen=True, forbid_unknown_fields=True):
     progress_deadline: Any = None
 
 
-class Routed(Struct, frozen=True):
+class RoutedApps(Struct, frozen=True):
     """Apps with their routes, and the secrets that hold the routes' basic auth users."""
 
     apps: dict[str, AppSpec]
@@ -73,7 +73,7 @@ def add_routes(
     proxy: str = "",
     has_route_rules: bool = True,
     unselected: Collection[str] = (),
-) -> Routed:
+) -> RoutedApps:
     """Add routes to a stack's apps, and collect the secrets that the routes need.
 
     Args:
@@ -88,12 +88,12 @@ def add_routes(
     """
     result, secrets = dict(apps), dict[str, ComposeContent]()
     static, refusals = _read_proxies(proxies, contents)
-    declared = read_declared((app.labels for app in apps.values()), static, has_route_rules=has_route_rules)
-    claims: list[Claim] = []
-    translated: list[Translated] = []
+    declared = read_label_definitions((app.labels for app in apps.values()), static, has_route_rules=has_route_rules)
+    claims: list[RouterClaim] = []
+    translated: list[TranslatedRoute] = []
     for name, app in apps.items():
         place = f"services.{name}"
-        extension = restore_types(services[name].get(EXTENSION) or {})
+        extension = coerce_scalars(services[name].get(EXTENSION) or {})
         given = convert_or_note(extension, _Extension, f"{place}.{EXTENSION}", notes)
         if given is None:
             continue
@@ -113,24 +113,26 @@ def add_routes(
             # Traefik's other labels configure its dashboard, or apply to all domains.
             notes += traefik.list_foreign_routers(name, labelled)
             continue
-        notes += [note for note in labelled.notes if note.message != traefik.ONLY_REDIRECTS or not labelled.routes]
+        notes += [
+            note for note in labelled.notes if note.message != traefik.ONLY_REDIRECTS_WARNING or not labelled.routes
+        ]
         routers = {claim.where: claim for claim in labelled.claims}
         for key, route in labelled.routes.items():
             where = labelled.routers[key]
-            translated.append(Translated(route, routers[where], tuple(labelled.details.get((where, key), ()))))
+            translated.append(TranslatedRoute(route, routers[where], tuple(labelled.details.get((where, key), ()))))
         if name not in unselected:
             secrets |= {secret: ComposeContent(content=lines) for secret, lines in labelled.secrets.items()}
     if not translated:
-        return Routed(result, secrets)
+        return RoutedApps(result, secrets)
     notes += refusals
     by_service: dict[str, list[HttpRoute]] = {}
-    for each in close_overlaps(translated, claims, notes):
+    for each in restrict_overlapping_routes(translated, claims, notes):
         by_service.setdefault(each.router.service, []).append(each.route)
     result |= {name: _attach_routes(apps[name], routes) for name, routes in by_service.items()}
-    return Routed(_drop_traefik(result, proxies.keys() & apps.keys(), notes), secrets)
+    return RoutedApps(_drop_traefik(result, proxies.keys() & apps.keys(), notes), secrets)
 
 
-def restore_types(value: Any, kind: inspect.Type | None = None) -> Any:
+def coerce_scalars(value: Any, kind: inspect.Type | None = None) -> Any:
     """Convert the strings in `value` to numbers and booleans wherever the type `kind` expects those.
 
     Scalars in compose files are parsed as strings, and so are the values of variables.
@@ -140,9 +142,9 @@ def restore_types(value: Any, kind: inspect.Type | None = None) -> Any:
         match each, value:
             case inspect.StructType(fields=fields), dict():
                 kinds = {field.encode_name: field.type for field in fields}
-                return {name: restore_types(item, kinds.get(name, inspect.AnyType())) for name, item in value.items()}
+                return {name: coerce_scalars(item, kinds.get(name, inspect.AnyType())) for name, item in value.items()}
             case inspect.ListType(item_type=item_kind) | inspect.VarTupleType(item_type=item_kind), list():
-                return [restore_types(item, item_kind) for item in value]
+                return [coerce_scalars(item, item_kind) for item in value]
             case inspect.BoolType(), str() if value.lower() in FLAGS:
                 return FLAGS[value.lower()]
             case inspect.IntType(), str() if _INTEGER.fullmatch(value):
@@ -154,24 +156,24 @@ def restore_types(value: Any, kind: inspect.Type | None = None) -> Any:
 
 def _read_proxies(
     proxies: Mapping[str, ComposeService], contents: Mapping[str, ComposeContent]
-) -> tuple[Static, list[Note]]:
+) -> tuple[StaticConfig, list[Note]]:
     """Return the static configuration of the file's Traefik, and the refusals that apply if labels become routes."""
     for name, service in proxies.items():
         try:
             if len(proxies) > 1:
                 raise ValueError("the file has more than one")
-            return read_static(service, contents), []
+            return read_static_config(service, contents), []
         except ValueError as error:
             message = f"Traefik may protect the services, and {error}; set their routes by `x-hivemind: {{routes: …}}`"
-            return Static(), [Note(f"services.{name}", message, refused=True)]
-    return Static(), []
+            return StaticConfig(), [Note(f"services.{name}", message, refused=True)]
+    return StaticConfig(), []
 
 
 def _translate_route(given: HttpRoute | str, place: str, notes: list[Note]) -> HttpRoute | None:
     if isinstance(given, HttpRoute):
         return given
     try:
-        fields = route_fields(given)
+        fields = parse_route_shorthand(given)
     except ValueError as error:
         notes.append(Note(place, str(error), refused=True))
         return None

@@ -14,14 +14,14 @@ from msgspec.structs import replace
 from api.deploy_engine.notes import Note
 from api.deploy_engine.wanted import convert_or_note
 from api.formats.compose.model import ComposeProject, ComposeService
-from api.formats.compose.routes import EXTENSION, SCHEDULE_FIELDS, restore_types
+from api.formats.compose.routes import EXTENSION, SCHEDULE_FIELDS, coerce_scalars
 from consensus.log.features import SCHEDULED_SERVICES
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 
-_OF_APPS = ("routes", "image_updates", "database", "without_copy")
+_APP_ONLY_FIELDS = ("routes", "image_updates", "database", "without_copy")
 
 
 def read_schedules(
@@ -37,9 +37,9 @@ def read_schedules(
         if "schedule" in own and "schedule" not in settings:
             notes.append(Note(f"{place}.schedule", 'expected a cron schedule such as "0 3 * * *"', refused=True))
         elif "schedule" in own:
-            schedules[name] = restore_types(settings, inspect.type_info(JobSpec))
+            schedules[name] = coerce_scalars(settings, inspect.type_info(JobSpec))
             message = "expected none with `schedule`: the service runs only at those times"
-            notes += [Note(f"{place}.{field}", message, refused=True) for field in _OF_APPS if own.get(field)]
+            notes += [Note(f"{place}.{field}", message, refused=True) for field in _APP_ONLY_FIELDS if own.get(field)]
         else:
             notes += [Note(f"{place}.{field}", "expected `schedule`, too", refused=True) for field in settings]
     return schedules
@@ -80,11 +80,11 @@ def make_jobs(
             notes.append(Note(f"{place}.deploy.mode", "expected replicated: a schedule runs on one node", refused=True))
         elif (job := _make_job(app, settings, place, notes)) is not None:
             jobs[job.name] = job
-            notes += _note_image_updates(job, apps, place)
+            notes += _warn_about_image_updates(job, apps, place)
     return jobs
 
 
-def check_level(state: State, jobs: Iterable[str]) -> Iterator[Note]:
+def check_schedule_feature_level(state: State, jobs: Iterable[str]) -> Iterator[Note]:
     """Refuse schedules until all nodes are upgraded.
 
     Older nodes would neither pause the jobs during migrations, nor stop them with their stack.
@@ -125,7 +125,7 @@ def _check_dependents(services: Mapping[str, ComposeService], scheduled: Mapping
             yield Note(f"services.{name}.depends_on.{needed}", message, refused=True)
 
 
-def _note_image_updates(job: JobSpec, apps: Mapping[str, AppSpec], place: str) -> Iterator[Note]:
+def _warn_about_image_updates(job: JobSpec, apps: Mapping[str, AppSpec], place: str) -> Iterator[Note]:
     for app in apps.values():
         if app.image == job.image and app.image_updates is not None and app.image_updates.mode == "auto":
             yield Note(

@@ -9,7 +9,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from api.deploy_engine.settings_patch import StackSettingsChange, VariableChange, VariableChanges
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.env_file import parse_env_variables
@@ -31,18 +31,18 @@ def parse_dot_env(files: ComposeFiles) -> dict[str, str]:
     return {}
 
 
-def select_named(files: ComposeFiles, variables: Collection[str]) -> list[str]:
+def select_referenced_variables(files: ComposeFiles, variables: Collection[str]) -> list[str]:
     """Return the names in `variables`, which come from the stack's added databases, that the files may refer to."""
-    from api.formats.compose.loader.sources import find_names
+    from api.formats.compose.loader.sources import find_variable_names
 
     texts = [files.file, files.variables, *(each.content for each in files.files.values())]
-    used = {name for text in texts if DATABASE_PREFIX in text for name in find_names(text)}
+    used = {name for text in texts if DATABASE_PREFIX in text for name in find_variable_names(text)}
     used |= {FALLBACK_PREFIX + (found[1] or found[2]) for text in texts for found in _WITHOUT_DEFAULT.finditer(text)}
     return [name for name in variables if name in used]
 
 
 async def keep_secret(
-    call: Call, stack: str, body: StackSettingsChange, settings: StackSettings, running: Wanted
+    call: Call, stack: str, body: StackSettingsChange, settings: StackSettings, running: DesiredObjects
 ) -> StackSettingsChange:
     """Return `body` with `secret` set on each new variable that overrides a secret value.
 
@@ -56,12 +56,14 @@ async def keep_secret(
     for name in services.keys() & containers.keys():
         own = {key for key, text in containers[name].env.items() if REFERENCE.search(text)}
         own |= {mount.env for mount in containers[name].secrets if mount.env}
-        variables = _mark(services[name].variables, own - settings.get_service(name).variables.keys())
+        variables = _mark_as_secret(services[name].variables, own - settings.get_service(name).variables.keys())
         services[name] = replace(services[name], variables=variables)
-    return replace(body, variables=_mark(body.variables, of_files - settings.all_variables.keys()), services=services)
+    return replace(
+        body, variables=_mark_as_secret(body.variables, of_files - settings.all_variables.keys()), services=services
+    )
 
 
-def _mark(changes: VariableChanges, secret: Collection[str]) -> VariableChanges:
+def _mark_as_secret(changes: VariableChanges, secret: Collection[str]) -> VariableChanges:
     marked = dict(changes)
     for name, given in changes.items():
         change = VariableChange(value=given) if isinstance(given, str) else given

@@ -13,15 +13,15 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.compose.loader.canonical import convert_deferred
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.references import FieldPath, format_path, map_references
-from api.formats.compose.other_keys import IGNORED
+from api.formats.compose.other_keys import IGNORED_KEYS
 from consensus.model.app_spec import AppSpec
 from consensus.model.expansion import limit_document
 from consensus.model.job import JobSpec
-from consensus.model.secret_references import GROWTH, describe_shown, fill, list_variables, mask
+from consensus.model.secret_references import EXPANSION_LIMIT_NAME, describe_exposure, fill, list_variables, mask
 from consensus.queries.unresolved_references import Unresolved
 
 _UNSELECTED = "x-hivemind-unselected"
@@ -48,7 +48,7 @@ class FilledProject(Struct, frozen=True, kw_only=True):
     used: dict[str, str]
     labels: dict[tuple[str, str], str]
 
-    def hide_values(self, wanted: Wanted) -> Wanted:
+    def hide_values(self, wanted: DesiredObjects) -> DesiredObjects:
         """Return `wanted` with the secret values in its labels and notes replaced by references again."""
 
         def restore(specs: Mapping[str, W]) -> dict[str, W]:
@@ -65,7 +65,7 @@ class FilledProject(Struct, frozen=True, kw_only=True):
         return replace(wanted, apps=restore(wanted.apps), jobs=restore(wanted.jobs), notes=notes)
 
 
-@limit_document(GROWTH)
+@limit_document(EXPANSION_LIMIT_NAME)
 def fill_secret_fields(
     compose: Mapping[str, Any], secret_values: Mapping[str, str], *, labels_make_routes: bool = True
 ) -> FilledProject:
@@ -100,7 +100,7 @@ def fill_secret_fields(
             used[name] = secret_values[name]
             changed.add(path[:3])
             if is_shown and path[:1] != (_UNSELECTED,):
-                notes.append(Note(place, describe_shown(name)))
+                notes.append(Note(place, describe_exposure(name)))
         if is_of_traefik:
             labels[label, filled] = text
         return filled
@@ -120,10 +120,10 @@ def fill_secret_fields(
     return FilledProject(document=document, notes=list(dict.fromkeys(notes)), missing=missing, used=used, labels=labels)
 
 
-def map_shown_values(wanted: Wanted, secret_values: Mapping[str, str]) -> dict[str, str]:
+def map_shown_values(wanted: DesiredObjects, secret_values: Mapping[str, str]) -> dict[str, str]:
     """Return the entries of `secret_values` that appear as plaintext in a field of the translated objects."""
     messages = {note.message for note in wanted.notes}
-    return {name: value for name, value in secret_values.items() if describe_shown(name) in messages}
+    return {name: value for name, value in secret_values.items() if describe_exposure(name) in messages}
 
 
 def _find_label(path: FieldPath) -> str:
@@ -150,5 +150,5 @@ def _can_keep_reference(path: FieldPath) -> bool:
                 case ["logging", "options", option]:
                     return option not in ("max-size", "max-file")
                 case [str(key), *_]:
-                    return key in IGNORED
+                    return key in IGNORED_KEYS
     return False

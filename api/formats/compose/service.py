@@ -39,10 +39,10 @@ _RESTART_CONDITIONS = {
 }
 _PULL = {"if_not_present": "missing", "missing": "missing", "always": "always", "never": "never"}
 _CONSTRAINT = re.compile(r"node\.([\w.]+?)(?:\.([\w./-]+))?\s*(==|!=)\s*(\S+)")
-_LAST_PORT = 65535
+_MAX_PORT = 65535
 
 
-class ServiceMapping:
+class ServiceTranslator:
     """Translator from one compose service to an app spec. `make_app` raises TooLarge.
 
     Attributes:
@@ -58,7 +58,7 @@ class ServiceMapping:
         self.notes: list[Note] = []
         self.unnumbered_ports: list[Port] = []
 
-    def _note(self, key: str, message: str, *, refused: bool = False) -> None:
+    def _add_note(self, key: str, message: str, *, refused: bool = False) -> None:
         self._allowance.spend(size=len(self._name) + len(key) + len(message), values=1)
         self.notes.append(Note(f"services.{self._name}.{key}", message, refused))
 
@@ -67,16 +67,18 @@ class ServiceMapping:
         try:
             return None if value is None else parse(value)
         except ValueError as error:
-            self._note(key, str(error), refused=True)
+            self._add_note(key, str(error), refused=True)
             return None
 
     def make_app(self) -> AppSpec:
         service, deploy = self._service, self._service.deploy
         replicas = deploy.replicas if deploy.replicas is not None else service.scale
         is_global = deploy.mode == "global"
-        self._note_ignored(deploy)
+        self._warn_about_ignored_keys(deploy)
         if deploy.mode not in ("replicated", "global"):
-            self._note("deploy.mode", f"expected replicated or global, got {deploy.mode!r}; use a job", refused=True)
+            self._add_note(
+                "deploy.mode", f"expected replicated or global, got {deploy.mode!r}; use a job", refused=True
+            )
         fields: dict[str, Any] = {
             "name": self._name.lower(),
             "namespace": self._stack,
@@ -111,7 +113,7 @@ class ServiceMapping:
             **self._map_namespaces(),
             **self._map_mounts(),
         }
-        for name in _SAME:
+        for name in _PASSTHROUGH_KEYS:
             value = getattr(service, name)
             if value not in (None, [], False, ""):
                 fields[name] = value
@@ -119,14 +121,16 @@ class ServiceMapping:
             # Shells and other interpreters exit immediately without an open stdin or a terminal.
             fields["stdin_open"] = True
         if service.dns and service.network_mode not in ("host", "none"):
-            self._note("dns", "these resolvers replace the cluster's, so the service finds no other service by name")
+            self._add_note(
+                "dns", "these resolvers replace the cluster's, so the service finds no other service by name"
+            )
         if service.tty:
-            self._note("tty", "standard input stays open, but is not a terminal")
+            self._add_note("tty", "standard input stays open, but is not a terminal")
         if service.memswap_limit not in (None, 0, "0"):
             if str(service.memswap_limit) == "-1" and fields["resources"].memory_limit is not None:
-                self._note("memswap_limit", "ignored: the service does not swap; give a size for memory and swap")
+                self._add_note("memswap_limit", "ignored: the service does not swap; give a size for memory and swap")
             elif fields["resources"].memory_limit is None:
-                self._note("memswap_limit", "ignored: swap is limited only together with `mem_limit`")
+                self._add_note("memswap_limit", "ignored: swap is limited only together with `mem_limit`")
             else:
                 fields["memswap_limit"] = service.memswap_limit
         if deploy.resources.limits.pids:
@@ -135,18 +139,18 @@ class ServiceMapping:
             fields["pull_policy"] = _PULL.get(service.pull_policy, "always")
         return AppSpec(**fields)
 
-    def _note_ignored(self, deploy: ComposeDeploy) -> None:
+    def _warn_about_ignored_keys(self, deploy: ComposeDeploy) -> None:
         if deploy.placement.max_replicas_per_node:
             message = "ignored: replicas are spread over the nodes, but may share one"
-            self._note("deploy.placement.max_replicas_per_node", message)
+            self._add_note("deploy.placement.max_replicas_per_node", message)
         if deploy.rollback_config is not None:
-            self._note("deploy.rollback_config", "ignored: a rollback proceeds as an update does")
+            self._add_note("deploy.rollback_config", "ignored: a rollback proceeds as an update does")
 
     def _map_resources(self) -> Resources:
         service = self._service
         limits, reservations = service.deploy.resources.limits, service.deploy.resources.reservations
         if reservations.generic_resources:
-            self._note("deploy.resources.reservations.generic_resources", "not supported: use `gpus`", refused=True)
+            self._add_note("deploy.resources.reservations.generic_resources", "not supported: use `gpus`", refused=True)
         memory = self._read("mem_reservation", reservations.memory or service.mem_reservation, memory_bytes)
         memory_limit = self._read("mem_limit", limits.memory or service.mem_limit, memory_bytes)
         return Resources(
@@ -162,7 +166,7 @@ class ServiceMapping:
             return self._map_swarm_restart(policy)
         name, _, attempts = (self._service.restart or "no").partition(":")
         if name not in ("no", "always", "unless-stopped", "on-failure") or not is_count(attempts or "1"):
-            self._note("restart", f"expected no, always, unless-stopped or on-failure, got {name!r}", refused=True)
+            self._add_note("restart", f"expected no, always, unless-stopped or on-failure, got {name!r}", refused=True)
             return RestartPolicy()
         return RestartPolicy(
             policy="no" if name == "no" else "on-failure" if name == "on-failure" else "always",
@@ -172,7 +176,7 @@ class ServiceMapping:
     def _map_swarm_restart(self, policy: ComposeRestartPolicy) -> RestartPolicy:
         condition = _RESTART_CONDITIONS.get(policy.condition)
         if condition is None:
-            self._note(
+            self._add_note(
                 "deploy.restart_policy.condition",
                 f"expected none, on-failure or any, got {policy.condition!r}",
                 refused=True,
@@ -191,14 +195,16 @@ class ServiceMapping:
         mode = self._service.deploy.endpoint_mode or None
         if mode in (None, "vip", "dnsrr"):
             return mode
-        self._note("deploy.endpoint_mode", f"expected vip or dnsrr, got {mode!r}", refused=True)
+        self._add_note("deploy.endpoint_mode", f"expected vip or dnsrr, got {mode!r}", refused=True)
         return None
 
     def _map_ports(self) -> Iterator[Port]:
         service, seen = self._service, set()
         is_on_host = service.network_mode == "host"
         if is_on_host and service.ports:
-            self._note("ports", "not published: with network_mode host, the service listens on its own node's ports")
+            self._add_note(
+                "ports", "not published: with network_mode host, the service listens on its own node's ports"
+            )
         of_ipv6 = {port for port in service.ports if port.host_ip == "::"}
         for i, port in enumerate(service.ports):
             first: Any
@@ -210,10 +216,10 @@ class ServiceMapping:
                 seen.add((port.target, port.protocol))
                 continue
             if last:
-                self._note(f"ports[{i}]", f"the first port of the range is published: {first}")
+                self._add_note(f"ports[{i}]", f"the first port of the range is published: {first}")
             seen.add((port.target, port.protocol))
             if port.mode not in ("ingress", "host"):
-                self._note(f"ports[{i}].mode", f"expected ingress or host, got {port.mode!r}", refused=True)
+                self._add_note(f"ports[{i}].mode", f"expected ingress or host, got {port.mode!r}", refused=True)
             if port.host_ip == ALL_IPV4 and replace(port, host_ip="::") in of_ipv6:
                 # Together, the IPv4 and IPv6 entries publish one port on all addresses.
                 continue
@@ -248,7 +254,7 @@ class ServiceMapping:
             condition: Any = _CONDITIONS.get(dependency.condition)
             if condition is None:
                 known = ", ".join(_CONDITIONS)
-                self._note(f"depends_on.{name}", f"expected {known}, got {dependency.condition!r}", refused=True)
+                self._add_note(f"depends_on.{name}", f"expected {known}, got {dependency.condition!r}", refused=True)
                 continue
             yield Dependency(app=name.lower(), condition=condition, restart=dependency.restart and name not in used)
 
@@ -261,12 +267,14 @@ class ServiceMapping:
             return HealthCheck(disable=True)
         if kind not in ("CMD", "CMD-SHELL") or not command:
             if check.test is not None:
-                self._note("healthcheck.test", "expected CMD or CMD-SHELL with a command, or NONE", refused=True)
+                self._add_note("healthcheck.test", "expected CMD or CMD-SHELL with a command, or NONE", refused=True)
             elif check != type(check)():
-                self._note("healthcheck", "ignored: without `test`, the image's health check applies unchanged")
+                self._add_note("healthcheck", "ignored: without `test`, the image's health check applies unchanged")
             return None
         if check.start_interval is not None:
-            self._note("healthcheck.start_interval", "ignored: new containers are checked at short intervals anyway")
+            self._add_note(
+                "healthcheck.start_interval", "ignored: new containers are checked at short intervals anyway"
+            )
         given = {name: getattr(check, name) for name in ("interval", "timeout", "start_period", "retries")}
         return HealthCheck(
             command=command if kind == "CMD" else " ".join(command),
@@ -303,15 +311,15 @@ class ServiceMapping:
             elif kind == "platform" and label == "arch":
                 yield f"node.arch{operator}{value}"
             elif kind == "role" or (kind == "platform" and label == "os"):
-                self._note(f"deploy.placement.constraints[{i}]", "ignored: all nodes are alike")
+                self._add_note(f"deploy.placement.constraints[{i}]", "ignored: all nodes are alike")
             else:
                 expected = "expected node.labels.NAME, node.id or node.platform.arch with == or !="
-                self._note(f"deploy.placement.constraints[{i}]", f"{expected}, got {constraint!r}", refused=True)
+                self._add_note(f"deploy.placement.constraints[{i}]", f"{expected}, got {constraint!r}", refused=True)
 
     def _map_spread(self) -> str | None:
         wanted = [preference.get("spread", "") for preference in self._service.deploy.placement.preferences]
         if len(wanted) > 1:
-            self._note("deploy.placement.preferences", f"only the first is used: {wanted[0]}")
+            self._add_note("deploy.placement.preferences", f"only the first is used: {wanted[0]}")
         return wanted[0].removeprefix("node.labels.") or None if wanted else None
 
     def _map_extra_hosts(self) -> Iterator[tuple[str, str]]:
@@ -319,7 +327,7 @@ class ServiceMapping:
         for host in self._service.extra_hosts:
             name, _, address = host.partition("=") if "=" in host else host.partition(":")
             if first.setdefault(name, address) != address:
-                self._note("extra_hosts", f"{name} gets one address, the last: {address}")
+                self._add_note("extra_hosts", f"{name} gets one address, the last: {address}")
             yield name, address
 
     def _map_logging(self) -> LogRotation:
@@ -328,9 +336,11 @@ class ServiceMapping:
             return LogRotation()
         options = {name: value for name, value in logging.options.items() if value is not None}
         if logging.driver not in (None, "json-file", "local"):
-            self._note("logging.driver", "ignored: logs stay on the node, where `stack logs` finds them")
+            self._add_note("logging.driver", "ignored: logs stay on the node, where `stack logs` finds them")
         elif others := sorted(options.keys() - {"max-size", "max-file"}):
-            self._note("logging.options", f"ignored: {', '.join(others)}; only max-size and max-file have an effect")
+            self._add_note(
+                "logging.options", f"ignored: {', '.join(others)}; only max-size and max-file have an effect"
+            )
         given: dict[str, Any] = {}
         if "max-size" in options:
             given["max_size"] = options["max-size"]
@@ -342,10 +352,10 @@ class ServiceMapping:
     def _map_action(self, name: str) -> LifecycleAction | None:
         hooks = getattr(self._service, name)
         if len(hooks) > 1:
-            self._note(name, "expected one command", refused=True)
+            self._add_note(name, "expected one command", refused=True)
         for hook in hooks[:1]:
             if hook != ComposeHook(command=hook.command):
-                self._note(name, "expected `command` only: it runs as the service's own process does", refused=True)
+                self._add_note(name, "expected `command` only: it runs as the service's own process does", refused=True)
         return LifecycleAction(command=hooks[0].command) if hooks else None
 
     def _map_namespaces(self) -> dict[str, Any]:
@@ -358,7 +368,7 @@ class ServiceMapping:
             elif name == "network_mode" and str(mode).startswith(("service:", "container:")):
                 continue  # shared_network.py joins the services
             elif mode not in (None, "", "bridge", "default", "private", "shareable"):
-                self._note(name, f"expected host or none, got {mode!r}", refused=True)
+                self._add_note(name, f"expected host or none, got {mode!r}", refused=True)
         return fields
 
     def _map_mounts(self) -> dict[str, Any]:
@@ -369,9 +379,9 @@ class ServiceMapping:
         anonymous: list[str] = []
         for i, mount in enumerate(service.volumes):
             if mount.volume.nocopy and mount.source is None:
-                self._note(f"volumes[{i}].volume.nocopy", "ignored: an anonymous volume gets the image's files")
+                self._add_note(f"volumes[{i}].volume.nocopy", "ignored: an anonymous volume gets the image's files")
             if mount.volume.labels:
-                self._note(f"volumes[{i}].volume.labels", "ignored: give them to a named volume, under `volumes`")
+                self._add_note(f"volumes[{i}].volume.labels", "ignored: give them to a named volume, under `volumes`")
             match mount.type:
                 case "tmpfs":
                     mode = None if mount.tmpfs.mode in (None, 0, 0o1777) else f"{mount.tmpfs.mode:o}"
@@ -390,15 +400,17 @@ class ServiceMapping:
                     )
                 case "bind" if mount.source is not None:
                     if "shared" in str(mount.bind.get("propagation")) or "slave" in str(mount.bind.get("propagation")):
-                        self._note(f"volumes[{i}].bind.propagation", "ignored: mounts below the path stay on its node")
+                        self._add_note(
+                            f"volumes[{i}].bind.propagation", "ignored: mounts below the path stay on its node"
+                        )
                     if mount.bind.get("recursive") not in (None, "enabled"):
-                        self._note(f"volumes[{i}].bind.recursive", "ignored: mounts below the path are included")
+                        self._add_note(f"volumes[{i}].bind.recursive", "ignored: mounts below the path are included")
                     if mount.bind.get("selinux"):
                         reason = "ignored: on a node with SELinux, label the path by `chcon -R -t container_file_t`"
-                        self._note(f"volumes[{i}].bind.selinux", reason)
+                        self._add_note(f"volumes[{i}].bind.selinux", reason)
                     binds.append(BindMount(host_path=mount.source, mount_path=mount.target, read_only=mount.read_only))
                 case _:
-                    self._note(
+                    self._add_note(
                         f"volumes[{i}].type", f"expected volume, bind or tmpfs, got {mount.type!r}", refused=True
                     )
         return {
@@ -416,10 +428,10 @@ class ServiceMapping:
             fields, unknown = parse_tmpfs(text)
         except ValueError as error:
             option, _, problem = str(error).partition(": ")
-            self._note(f"{key}.{option}", problem, refused=True)
+            self._add_note(f"{key}.{option}", problem, refused=True)
             return ScratchMount(mount_path=text.partition(":")[0], memory=True)
         for option in unknown:
-            self._note(key, f"the option {option!r} is ignored")
+            self._add_note(key, f"the option {option!r} is ignored")
         return ScratchMount(**fields)
 
     def _map_data_mount(self, key: str, mount: ComposeFileMount) -> DataMount:
@@ -434,7 +446,7 @@ class ServiceMapping:
         return DataMount(name=name, writable=mount.writable, **given)
 
 
-_SAME = (
+_PASSTHROUGH_KEYS = (
     "user",
     "group_add",
     "working_dir",
@@ -475,6 +487,6 @@ def _parse_mode(value: str | int) -> int:
 
 
 def _parse_port_number(value: str | int) -> int:
-    if not str(value).isdecimal() or int(value) > _LAST_PORT:
+    if not str(value).isdecimal() or int(value) > _MAX_PORT:
         raise ValueError(f"expected a port, got {value!r}")
     return int(value)

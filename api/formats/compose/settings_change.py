@@ -13,7 +13,7 @@ from msgspec.structs import asdict, replace
 
 from api.deploy_engine.added_databases import complete_databases, keep_database_images
 from api.deploy_engine.deploying import check_request, commit, prepare
-from api.deploy_engine.execution import Deployed, execute, rehearse_plan
+from api.deploy_engine.execution import Deployed, dry_run_plan, execute
 from api.deploy_engine.expansions import check_expansions, needs_database_variables
 from api.deploy_engine.settings_patch import (
     StackSettingsChange,
@@ -27,7 +27,7 @@ from api.deploy_engine.settings_store import (
     rely_on_settings,
 )
 from api.deploy_engine.submission import Submission, replanning
-from api.deploy_engine.wanted import Owner, Wanted
+from api.deploy_engine.wanted import DesiredObjects, Owner
 from api.dispatch.call import Call, refuse_problems
 from api.formats.compose.deploying import StackAnswer
 from api.formats.compose.renderings import describe_running, load_rendering
@@ -39,7 +39,7 @@ from consensus.log.features import BUILD_SETTINGS, DATABASE_VARIABLES, FIELD_SET
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import matches_route
 from consensus.model.operation import Step
-from consensus.model.secret_references import SHORTEST
+from consensus.model.secret_references import MIN_SECRET_LENGTH
 from consensus.model.stack_deploy import DeploySource
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET, ServiceSettings, StackSettings
@@ -95,11 +95,11 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
     check_fields(body, settings, running)
     check_expansions(body, present, settings)
     check_build(body, settings)
-    warnings = list(_warn_of_short_secrets(settings, body.variables))
+    warnings = list(_warn_about_short_secrets(settings, body.variables))
     warnings += warn_of_next_build(call, stack, body, (present, settings), previous.source)
     has_services = running.workloads or any(isinstance(each.spec, AppSpec) for each in body.services.values())
     if not (has_services and body.needs_deploy):
-        await (rehearse_plan if body.dry_run else execute)(call, [], plan_settings(call, stack, settings))
+        await (dry_run_plan if body.dry_run else execute)(call, [], plan_settings(call, stack, settings))
         warnings += [] if has_services else [f"stack {stack} has no services yet; its first deploy gets the settings"]
         return Deployed([], warnings)
 
@@ -115,7 +115,7 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
     return replace(done, warnings=[*warnings, *notes, *done.warnings])
 
 
-def _retain_images(applied: StackSettings, settings: StackSettings, running: Wanted) -> StackSettings:
+def _retain_images(applied: StackSettings, settings: StackSettings, running: DesiredObjects) -> StackSettings:
     removed = applied.databases.keys() - settings.databases.keys()
     specs = filter(None, (running.apps.get(name) or applied.services[name].spec for name in sorted(removed)))
     images = {name: image for name, image in settings.retained_images.items() if name not in settings.databases}
@@ -128,7 +128,7 @@ def _check_removals(place: str, changes: VariableChanges, known: Collection[str]
 
 
 def _check_services(
-    stack: str, body: StackSettingsChange, settings: StackSettings, running: Wanted, rendered: Collection[str]
+    stack: str, body: StackSettingsChange, settings: StackSettings, running: DesiredObjects, rendered: Collection[str]
 ) -> None:
     """Check that each change applies to the service it names. Raises NotFound, InvalidRequest or Conflict.
 
@@ -170,7 +170,7 @@ def _check_services(
                 raise NotFound(f"{place}.remove_routes: {name} has no domain {text[:300]!r}")
 
 
-def _has_own_services(running: Wanted, settings: StackSettings) -> bool:
+def _has_own_services(running: DesiredObjects, settings: StackSettings) -> bool:
     """Return whether the stack runs any service other than added databases.
 
     A database may be added before the first deploy of the stack's files.
@@ -179,7 +179,7 @@ def _has_own_services(running: Wanted, settings: StackSettings) -> bool:
 
 
 def _check_clients(
-    place: str, clients: Iterable[str], own: ServiceSettings, settings: StackSettings, running: Wanted
+    place: str, clients: Iterable[str], own: ServiceSettings, settings: StackSettings, running: DesiredObjects
 ) -> None:
     """Raise NotFound if a database's client list names an unknown service.
 
@@ -191,10 +191,10 @@ def _check_clients(
         raise NotFound(f"{place}: expected some of {', '.join(known[:20])}, got {name!r}")
 
 
-def _warn_of_short_secrets(settings: StackSettings, names: Collection[str]) -> Iterator[str]:
+def _warn_about_short_secrets(settings: StackSettings, names: Collection[str]) -> Iterator[str]:
     for name, value in settings.secret_variables:
-        if name in names and 0 < len(value) < SHORTEST:
-            yield f"{name} has fewer than {SHORTEST} characters, so specs show it; use --service to hide it"
+        if name in names and 0 < len(value) < MIN_SECRET_LENGTH:
+            yield f"{name} has fewer than {MIN_SECRET_LENGTH} characters, so specs show it; use --service to hide it"
 
 
 def _describe_source(source: StoredSource, body: StackSettingsChange) -> DeploySource:

@@ -10,9 +10,9 @@ import yaml
 from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import mount_password
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.compose.files import ComposeFiles, LocalFile
-from api.formats.compose.secrecy import parse_dot_env, select_named
+from api.formats.compose.secrecy import parse_dot_env, select_referenced_variables
 from api.formats.compose.stored_variables import quote_variable, write_variables
 from api.formats.text_files import decode_file
 from consensus.model.app_spec import AppSpec
@@ -33,7 +33,7 @@ _SHORT_KEYS = {"cpu_limit": "cpus", "memory_limit": "mem_limit", "memory": "mem_
 """The short compose key for each setting. Docker Compose rejects a service if it differs from `deploy`."""
 _SECRET_REFERENCE = re.compile(rf"\$\$\({PREFIX}(\w+)\)")
 _COMMAND = ("entrypoint", "command", "args")
-_OF_DATABASES = {"secrets", "image_volumes"}
+_DATABASE_FIELDS = {"secrets", "image_volumes"}
 """Fields of an added database that are not reported as lost. A variable replaces the password's secret."""
 
 
@@ -49,7 +49,7 @@ _Dumper.add_representer(str, lambda dumper, text: dumper.represent_scalar("tag:y
 _Dumper.add_representer(_Reset, lambda dumper, _: dumper.represent_scalar("!reset", "null"))
 
 
-def add_settings(files: ComposeFiles, settings: StackSettings, running: Wanted) -> ComposeFiles:
+def add_settings(files: ComposeFiles, settings: StackSettings, running: DesiredObjects) -> ComposeFiles:
     """Return `files` with the stack variables added to ``.env``, and other settings appended as a YAML document.
 
     Secret values are omitted, and so are the settings of services that are not in `running`.
@@ -64,7 +64,7 @@ def add_settings(files: ComposeFiles, settings: StackSettings, running: Wanted) 
     known = containers.keys()
     services = {name: each for name, each in settings.services.items() if name in known}
     clients = {name: settings.get_service(name) for name in sorted(known) if settings.list_connections(name)}
-    overriding = _map_overriding(settings, running)
+    overriding = _map_url_overrides(settings, running)
     services = {name: settings.get_service(name) for name in overriding} | clients | services
     known_variables = settings.file_variables
     services = {
@@ -103,7 +103,10 @@ def _select_variables(files: ComposeFiles, settings: StackSettings) -> dict[str,
     variables, of_databases = settings.file_variables, settings.database_variables
     own = {name: text for name, text in variables.items() if name not in of_databases or name in settings.all_variables}
     given = {*parse_dot_env(files), *files.environment}
-    named = {name.removeprefix(FALLBACK_PREFIX): of_databases[name] for name in select_named(files, of_databases)}
+    named = {
+        name.removeprefix(FALLBACK_PREFIX): of_databases[name]
+        for name in select_referenced_variables(files, of_databases)
+    }
     return {name: text for name, text in named.items() if name not in given} | own
 
 
@@ -126,7 +129,7 @@ def _write_dot_env(text: str, variables: dict[str, str], settings: StackSettings
     return "".join([*first, text, *last])
 
 
-def _map_overriding(settings: StackSettings, running: Wanted) -> dict[str, dict[str, Variable]]:
+def _map_url_overrides(settings: StackSettings, running: DesiredObjects) -> dict[str, dict[str, Variable]]:
     """Return the stack variables that override a database's URL, keyed by the service that uses them."""
     known, found = settings.file_variables, dict[str, dict[str, Variable]]()
     for name in (name for name, each in settings.variables.items() if each.overrides_database):
@@ -140,7 +143,7 @@ def _expand_variables(own: ServiceSettings, more: dict[str, Variable], known: di
     return replace(own, variables=more | own.variables | expanded)
 
 
-def _add_connections(service: dict[str, Any], name: str, settings: StackSettings, running: Wanted) -> None:
+def _add_connections(service: dict[str, Any], name: str, settings: StackSettings, running: DesiredObjects) -> None:
     for database, each in settings.list_connections(name).items():
         if database in running.apps:
             service.setdefault("environment", {})[each.variable] = make_url(
@@ -151,10 +154,10 @@ def _add_connections(service: dict[str, Any], name: str, settings: StackSettings
 
 def _write_fields(name: str, settings: ServiceSettings, running: Any) -> tuple[dict[str, Any], list[str]]:
     """Return the compose keys for an added or patched service, and the fields that compose cannot express."""
-    from api.formats.compose.spec_export import write_extension, write_spec
+    from api.formats.compose.spec_export import write_extending_service, write_spec
 
     if settings.extends:
-        return write_extension(running, settings.extends)
+        return write_extending_service(running, settings.extends)
     base = settings.spec or type(running)(name=name, image=running.image)
     spec, _ = apply_patch(base, settings.patch)
     named = {each.path[0] for each in settings.patch}
@@ -162,7 +165,7 @@ def _write_fields(name: str, settings: ServiceSettings, running: Any) -> tuple[d
         spec = replace(spec, **{field: getattr(running, field) for field in _COMMAND})
     service, lost = write_spec(spec)
     if settings.spec is not None:
-        return service, [field for field in lost if settings.database is None or field not in _OF_DATABASES]
+        return service, [field for field in lost if settings.database is None or field not in _DATABASE_FIELDS]
     for each in settings.patch:
         if each.value is None and each.path[0] == "env" and each.path[1:]:
             service.setdefault("environment", {})[each.path[1]] = _Reset()

@@ -27,18 +27,18 @@ from api.deploy_engine.settings_patch import StackSettingsChange
 from api.deploy_engine.settings_store import load_version
 from api.deploy_engine.substitutions import name_references
 from api.deploy_engine.variable_secrets import find_named_secrets
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.rollbacks import rely_on_mounted_data
 from api.formats.compose.stored_stack import StoredStack
 from api.http.errors import InvalidRequest
 from api.specs.secret_values import has_value
-from api.specs.stored_inputs import rely_on
+from api.specs.stored_inputs import limit_to_author_permissions
 from api.views.stack import LABEL, find_files_secret
 from consensus.apply.manual_changes import follow_newest, normalize
 from consensus.apply.stack_objects import list_rows
 from consensus.model.app_spec import AppSpec
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.secret_references import PREFIX
 from consensus.model.spec_merge import Path, identify_route, list_differences
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -51,9 +51,9 @@ from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
-_Data = tuple[str, str]
+_DataKey = tuple[str, str]
 """Identifies a secret or a config file as (table, name)."""
-_FROZEN = "the services got its value as text, which only a deploy of the files replaces"
+_INLINED_VALUE_REASON = "the services got its value as text, which only a deploy of the files replaces"
 
 
 async def render_change(
@@ -62,14 +62,14 @@ async def render_change(
     body: StackSettingsChange,
     settings: tuple[StackSettings, StackSettings],
     previous: Rendering,
-    running: Wanted,
-) -> tuple[Wanted, list[str]]:
+    running: DesiredObjects,
+) -> tuple[DesiredObjects, list[str]]:
     """Return the objects that a settings change deploys, and warnings. Raises ApiError.
 
     `settings` holds the settings before and after the change.
     """
     present, changed = settings
-    previous = _adopt_named(previous, running, body, present)
+    previous = _add_manual_services_to_source(previous, running, body, present)
     stored = StoredStack(call, stack, previous.source)
     is_pending = any(each.kind in ("update", "setting") for each in previous.unapplied)
     is_pending = is_pending or _has_undeployed_variables(call, stack, present)
@@ -87,7 +87,7 @@ async def render_change(
         )
         with suppress(InvalidRequest):
             others.append(await stored.render(without))
-    outdated = set[_Data]()
+    outdated = set[_DataKey]()
     if is_pending:
         outdated = {(table, name) for table in FIELDS for name in new.derived}
     elif follows_secrets:
@@ -95,8 +95,8 @@ async def render_change(
     if is_pending or outdated or (follows_secrets and previous.source.revealed):
         stored.rely_on_inputs(call, present)
     elif body.variables or stored.names_new_databases(changed):
-        rely_on(call, find_files_secret(call.state, stack), stack)
-    merge = _Merge(call.state, stack, body, previous, running, outdated)
+        limit_to_author_permissions(call, find_files_secret(call.state, stack), stack)
+    merge = _ManualChangeMerger(call.state, stack, body, previous, running, outdated)
     wanted = await trio.to_thread.run_sync(merge.select_changes, rendered, new, others)
     unproven = {name: spec for name, spec in wanted.apps.items() if name in merge.unapplied or name not in running.apps}
     rely_on_mounted_data(call, stack, ReplacedObjects(apps=dict(unproven)))
@@ -113,7 +113,7 @@ async def render_change(
         warnings.append("no service changes; for a variable that the files do not use, name the service with --service")
     warnings += [
         *merge.warnings,
-        *_warn_of_disconnections(stack, old.settings, new.settings, new.objects.specs),
+        *_warn_about_disconnections(stack, old.settings, new.settings, new.objects.specs),
         *warn_of_unmounted_volumes(call.state, stack, old.objects.specs, new.objects.specs),
     ]
     rendering = describe_render(source, new, rendered, Rendering())
@@ -129,7 +129,7 @@ def _has_undeployed_variables(call: Call, stack: str, settings: StackSettings) -
     return deployed is not None and deployed.all_variables != settings.all_variables
 
 
-def _list_rotated(call: Call, stack: str, rendered: Wanted, derived: Collection[str]) -> set[_Data]:
+def _list_rotated(call: Call, stack: str, rendered: DesiredObjects, derived: Collection[str]) -> set[_DataKey]:
     """Return the `derived` secrets that are out of date because a secret that a variable refers to was rotated."""
     return {
         ("secrets", name)
@@ -139,7 +139,9 @@ def _list_rotated(call: Call, stack: str, rendered: Wanted, derived: Collection[
     }
 
 
-def _adopt_named(previous: Rendering, running: Wanted, body: StackSettingsChange, settings: StackSettings) -> Rendering:
+def _add_manual_services_to_source(
+    previous: Rendering, running: DesiredObjects, body: StackSettingsChange, settings: StackSettings
+) -> Rendering:
     """Return `previous` with the manually created apps and jobs that the change targets added to its source."""
     named = body.services.keys() - settings.added_services - {*previous.apps, *previous.jobs, *previous.obsolete}
     own = running.select(named)
@@ -148,7 +150,7 @@ def _adopt_named(previous: Rendering, running: Wanted, body: StackSettingsChange
     return replace(previous, source=source, apps=previous.apps | apps, jobs=previous.jobs | jobs)
 
 
-def _has_manual_changes(previous: Rendering, running: Wanted) -> bool:
+def _has_manual_changes(previous: Rendering, running: DesiredObjects) -> bool:
     live = running.specs
     applied = (previous.apps | previous.jobs).items()
     return any(any(list_differences(normalize(spec), normalize(live[name]))) for name, spec in applied if name in live)
@@ -164,14 +166,14 @@ async def _find_stale_secrets(stored: StoredStack, present: StackSettings, chang
     """Return the changed secret variables that cannot be updated everywhere they are used, each with the reason."""
     before, after = (name_references(each.secret_variables) for each in (present, changed))
     names = [name.removeprefix(PREFIX) for name, value in before.items() if after.get(name) != value]
-    readings = await stored.read_twice(changed) if names else None
+    readings = await stored.read_with_old_and_new_variables(changed) if names else None
     in_builds, shown = ((), stored.source.revealed) if readings is None else (readings.in_builds, readings.interpreted)
     return {name: "it is a build argument" for name in names if name in in_builds} | {
-        name: _FROZEN for name in names if name in shown or PREFIX + name in stored.source.frozen
+        name: _INLINED_VALUE_REASON for name in names if name in shown or PREFIX + name in stored.source.frozen
     }
 
 
-class _Merge:
+class _ManualChangeMerger:
     """Merges newly rendered specs with the manual changes of the `running` services. Its methods block.
 
     `previous` is the rendering that was last deployed. `outdated` lists the secrets and config files that depend on
@@ -184,8 +186,8 @@ class _Merge:
         stack: str,
         body: StackSettingsChange,
         previous: Rendering,
-        running: Wanted,
-        outdated: Collection[_Data],
+        running: DesiredObjects,
+        outdated: Collection[_DataKey],
     ) -> None:
         self.warnings: list[str] = []
         self._outdated = outdated
@@ -193,7 +195,7 @@ class _Merge:
         self._state, self._stack, self._body, self._previous = state, stack, body, previous
         self._applied, self._running = previous.apps | previous.jobs, running.specs
 
-    def select_changes(self, rendered: Wanted, new: Rendered, others: Collection[Rendered]) -> Wanted:
+    def select_changes(self, rendered: DesiredObjects, new: Rendered, others: Collection[Rendered]) -> DesiredObjects:
         """Return the objects that the deploy must change or wait for. The stack's other objects are left alone.
 
         `rendered` is `new` in the form that the cluster receives. `others` are renders without the change, the first
@@ -206,7 +208,7 @@ class _Merge:
             }
             if (merged := self._merge(name, spec, named)) is not None:
                 specs[name] = merged
-        renewed = self._list_renewed(rendered, new, next(iter(others)), specs)
+        renewed = self._list_data_to_write(rendered, new, next(iter(others)), specs)
         for name in specs.keys() & self._running.keys() - self.unapplied:
             specs[name] = keep_versions(specs[name], self._running[name], renewed)
         newest = find_newest_deploy(self._state, self._stack)
@@ -253,7 +255,7 @@ class _Merge:
         if isinstance(live, AppSpec) and not live.replicas:
             # A variable that sets the replica count must not start a stopped service.
             named.discard(("replicas",))
-        merged = keep_manual_changes(spec, applied, live, named.union(self._list_named(spec)))
+        merged = keep_manual_changes(spec, applied, live, named.union(self._list_requested_paths(spec)))
         if change is None or not isinstance(merged, AppSpec):
             return merged
         self.warnings += [
@@ -264,7 +266,7 @@ class _Merge:
         ]
         return replace(merged, routes=[route for route in merged.routes if not change.removes(route)])
 
-    def _list_named(self, spec: Any) -> Iterator[Path]:
+    def _list_requested_paths(self, spec: Any) -> Iterator[Path]:
         """Yield the field paths that the request sets for a service, even if the values equal those in the files."""
         prefixes: dict[str, Path] = {side.name: ("sidecars", side.name) for side in spec.sidecars} | {spec.name: ()}
         for service, change in self._body.services.items():
@@ -273,7 +275,9 @@ class _Merge:
             if (prefix := prefixes.get(service)) is not None:
                 yield from ((*prefix, *path) for path in change.list_paths())
 
-    def _list_renewed(self, rendered: Wanted, new: Rendered, old: Rendered, specs: Mapping[str, Any]) -> set[_Data]:
+    def _list_data_to_write(
+        self, rendered: DesiredObjects, new: Rendered, old: Rendered, specs: Mapping[str, Any]
+    ) -> set[_DataKey]:
         """Return the secrets and config files to write. The rest are left alone, so a `secret update` survives."""
         # The newest version of a generated secret may be from a change that was rolled back.
         gained = {
@@ -294,11 +298,11 @@ def _compare(old: Any, new: Any) -> Iterator[Path]:
     return iter(()) if old is None else list_differences(normalize(old), normalize(new))
 
 
-def _list_data(spec: Any) -> set[_Data]:
+def _list_data(spec: Any) -> set[_DataKey]:
     return {(table, mount.name) for table in FIELDS for mount in list_data_mounts(spec, table)}
 
 
-def _warn_of_disconnections(
+def _warn_about_disconnections(
     stack: str, old: StackSettings, new: StackSettings, names: Collection[str]
 ) -> Iterator[str]:
     for name in sorted(names):
@@ -309,5 +313,5 @@ def _warn_of_disconnections(
         volume = name_volume(name)
         yield (
             f"volume {volume} keeps the data of {name}, and adding the database again finds it;"
-            f" `hivemind volume delete {in_command(volume, stack)}` deletes it"
+            f" `hivemind volume delete {format_for_command(volume, stack)}` deletes it"
         )

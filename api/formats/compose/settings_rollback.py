@@ -30,7 +30,7 @@ from api.deploy_engine.settings_store import (
     rely_on_settings,
 )
 from api.deploy_engine.substitutions import mount_variable
-from api.deploy_engine.wanted import ComposeContent, Wanted
+from api.deploy_engine.wanted import ComposeContent, DesiredObjects
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.import_0_7 import import_target
@@ -46,11 +46,11 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, Variable
-from consensus.queries.authors import find_author_rights
+from consensus.queries.authors import find_author_permissions
 from consensus.queries.stack_deploys import find_newest_deploy, find_settings_version
 from consensus.store.state import State
 
-_NOT_STORED = "the earlier settings are no longer stored, so today's are kept"
+_NOT_STORED_WARNING = "the earlier settings are no longer stored, so today's are kept"
 
 
 class RestoredSettings(Struct, frozen=True):
@@ -82,8 +82,8 @@ async def restore_settings(
     """
     if not _has_settings(call.state, stack):
         return RestoredSettings(objects)
-    if (earlier := await _load_earlier(call, stack, objects)) is None:
-        return RestoredSettings(objects, warnings=[_NOT_STORED])
+    if (earlier := await _load_target_settings(call, stack, objects)) is None:
+        return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
     today = keep_database_images(call.state, stack, load_deployed(call, stack))
     rely_on_settings(call, stack, earlier, objects.settings_version)
     rely_on_settings(call, stack, today)
@@ -127,8 +127,8 @@ async def restore_all_settings(call: Call, stack: str, objects: ReplacedObjects)
     state, version = call.state, objects.settings_version
     if not _has_settings(state, stack) or find_secret(state, stack, SETTINGS_SECRET) is None:
         return RestoredSettings(objects)
-    if (earlier := await _load_earlier(call, stack, objects)) is None:
-        return RestoredSettings(objects, warnings=[_NOT_STORED])
+    if (earlier := await _load_target_settings(call, stack, objects)) is None:
+        return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
     failed = find_newest_deploy(state, stack)
     if state.feature_level < STORED_SOURCES and not (failed and failed.source.settings):
         # A failed deploy of files has changed no variable.
@@ -138,7 +138,7 @@ async def restore_all_settings(call: Call, stack: str, objects: ReplacedObjects)
     return RestoredSettings(objects, _plan_version(call, stack, earlier, version), secrets=secrets)
 
 
-async def revert_own_settings(call: Call, objects: ReplacedObjects, failed: StackDeploy) -> RestoredSettings:
+async def revert_deploy_settings(call: Call, objects: ReplacedObjects, failed: StackDeploy) -> RestoredSettings:
     """Plan the settings for the automatic rollback of the deploy `failed` to `objects`. Raises ApiError.
 
     Only the settings that this deploy changed are reverted. Settings from deploys that it superseded stay saved, but
@@ -151,13 +151,13 @@ async def revert_own_settings(call: Call, objects: ReplacedObjects, failed: Stac
     if version is not None:
         before, after = (load_version(call, stack, each) for each in (version, failed.objects.settings_version))
         if before is None or after is None:
-            return RestoredSettings(objects, warnings=[_NOT_STORED])
+            return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
         # A git-deployed stack's variables can change without a deploy. Keep such later changes.
         fields = apply_changes(asdict(settings), asdict(after), asdict(before), lambda _, is_conflict: not is_conflict)
         is_newest = failed.objects.settings_version == find_settings_version(call.state, stack)
         settings = StackSettings(**fields)
         operations = _plan_version(call, stack, settings, version if is_newest else 0)
-    earlier = await _load_earlier(call, stack, objects)
+    earlier = await _load_target_settings(call, stack, objects)
     kept = [Unapplied(kind="setting")] if earlier is None else list(list_changed_settings(earlier, settings))
     if objects.rendering is not None:
         unapplied = tuple(sorted({*objects.rendering.unapplied, *kept}))
@@ -195,26 +195,28 @@ def _plan_version(call: Call, stack: str, settings: StackSettings, version: int)
     """Return the operations that store the settings of `version` again, with the permissions of its author."""
     row = find_secret(call.state, stack, SETTINGS_SECRET)
     return plan_settings(
-        call, stack, settings, find_author_rights(call.state, row, version) if row and version else None
+        call, stack, settings, find_author_permissions(call.state, row, version) if row and version else None
     )
 
 
 async def list_newer_variables(call: Call, stack: str, objects: ReplacedObjects) -> list[str]:
     """Return the variables whose values have changed since the deploy of `objects`. Raises ApiError."""
-    earlier = await _load_earlier(call, stack, objects)
+    earlier = await _load_target_settings(call, stack, objects)
     return [] if earlier is None else list(list_changed_variables(load_settings(call, stack), earlier))
 
 
-async def _load_earlier(call: Call, stack: str, objects: ReplacedObjects) -> StackSettings | None:
+async def _load_target_settings(call: Call, stack: str, objects: ReplacedObjects) -> StackSettings | None:
     """Return the settings that `objects` were deployed with, or None if they are unknown."""
     if call.state.feature_level < STACK_SETTINGS:
         return None
     if objects.settings_version or objects.rendering is not None:
         return load_version(call, stack, objects.settings_version)
-    return await _recall_first(call, stack, load_deployed(call, stack), objects)
+    return await _reconstruct_initial_settings(call, stack, load_deployed(call, stack), objects)
 
 
-async def _recall_first(call: Call, stack: str, applied: StackSettings, objects: ReplacedObjects) -> StackSettings:
+async def _reconstruct_initial_settings(
+    call: Call, stack: str, applied: StackSettings, objects: ReplacedObjects
+) -> StackSettings:
     """Reconstruct the settings of a deploy that predates stored settings.
 
     The only settings that existed then were the variables of a git-deployed stack.
@@ -232,7 +234,7 @@ def _merge_target(
     stack: str,
     objects: ReplacedObjects,
     renderings: tuple[Rendering, Rendering],
-    rendered: Wanted,
+    rendered: DesiredObjects,
     skipped: Collection[str],
 ) -> ReplacedObjects:
     """Return `objects` with the rendered services, plus the manual changes from `objects` or else the live specs.

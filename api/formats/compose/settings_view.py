@@ -11,10 +11,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import mount_password, name_volume
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.loader.built_images import MARKER, has_build_settings
+from api.formats.compose.loader.built_images import GENERATED_MARKER, has_build_settings
 from api.formats.compose.renderings import describe_running, render_running
 from api.formats.compose.secrecy import parse_dot_env
 from api.formats.compose.stored_files import load_files
@@ -23,7 +23,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.database_variables import FALLBACK_PREFIX, list_names
 from consensus.model.http_route import HttpRoute
-from consensus.model.secret_references import PREFIX, REFERENCE, SHORTEST
+from consensus.model.secret_references import MIN_SECRET_LENGTH, PREFIX, REFERENCE
 from consensus.model.side_container import SideContainer
 from consensus.model.spec_patch import name_path
 from consensus.model.stack_build import StackBuild
@@ -140,7 +140,7 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
     """Return the API view of a stack's settings. Raises ApiError."""
     (settings, rendering), files = await render_running(call, stack), await load_files(call, stack)
     state, deployed = call.state, rendering.apps
-    hidden = {value for _, value in list_secret_variables(call, stack) if len(value) >= SHORTEST}
+    hidden = {value for _, value in list_secret_variables(call, stack) if len(value) >= MIN_SECRET_LENGTH}
     origin: Source = "files" if find_row(state, "secrets", stack, TEMPLATE_SECRET) is None else "template"
 
     def describe() -> StackSettingsAnswer:
@@ -153,7 +153,7 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
                 *_describe_service_variables(settings, running, deployed, origin),
             ],
             build=settings.build,
-            is_generated=files is not None and files.file.startswith(MARKER),
+            is_generated=files is not None and files.file.startswith(GENERATED_MARKER),
             is_build_pending=files is not None and not has_build_settings(files.file, settings.build),
             routes=list(_describe_routes(settings, running, deployed, origin)),
             services=[
@@ -189,14 +189,14 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
 def _describe_stack_variables(
     settings: StackSettings, files: ComposeFiles | None, origin: Source, hidden: set[str]
 ) -> dict[str, StackVariable]:
-    from api.formats.compose.loader.sources import find_names
+    from api.formats.compose.loader.sources import find_variable_names
 
     given, used = {}, None
     if files is not None:
         given = parse_dot_env(files)
         texts = [files.file, files.variables, *(each.content for each in files.files.values())]
         if not any("env_file" in text and ".env" in text for text in texts):
-            used = {name for text in texts for name in find_names(text)} | {"COMPOSE_PROFILES", "COMPOSE_FILE"}
+            used = {name for text in texts for name in find_variable_names(text)} | {"COMPOSE_PROFILES", "COMPOSE_FILE"}
     found = {}
     for key, text in settings.database_variables.items():
         name, is_secret = key.removeprefix(FALLBACK_PREFIX), bool(REFERENCE.search(text))
@@ -231,7 +231,7 @@ def _describe_setting(
 
 
 def _describe_service_variables(
-    settings: StackSettings, running: Wanted, deployed: Mapping[str, AppSpec | None], origin: Source
+    settings: StackSettings, running: DesiredObjects, deployed: Mapping[str, AppSpec | None], origin: Source
 ) -> Iterator[StackVariable]:
     containers: dict[str, SideContainer | WorkloadSpec] = {
         each.name: each for spec in running.workloads for each in spec.sidecars
@@ -269,7 +269,7 @@ def _describe_service_variables(
 
 
 def _describe_routes(
-    settings: StackSettings, running: Wanted, deployed: Mapping[str, AppSpec | None], origin: Source
+    settings: StackSettings, running: DesiredObjects, deployed: Mapping[str, AppSpec | None], origin: Source
 ) -> Iterator[StackRoute]:
     for service in sorted({*settings.services, *running.apps}):
         saved = {route.key: route for route in settings.get_service(service).routes}

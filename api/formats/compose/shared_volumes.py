@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from consensus.model.volume import COMPOSE_NAME_LABEL
 from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
@@ -13,7 +13,9 @@ from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
-def note_namesakes(state: State, stack: str, wanted: Wanted, may_read: Callable[[str], bool]) -> Iterator[Note]:
+def warn_about_same_name_volumes(
+    state: State, stack: str, wanted: DesiredObjects, may_read: Callable[[str], bool]
+) -> Iterator[Note]:
     """Yield a warning for each volume that `stack` starts to use if another stack has one of the same name.
 
     Only stacks whose volumes the caller `may_read` are considered. Previews are skipped, since they are meant to have

@@ -44,7 +44,7 @@ def write_spec(spec: AppSpec | JobSpec | SideContainer) -> tuple[dict[str, Any],
         "environment": dict(spec.env),
         "restart": spec.restart.policy if isinstance(spec, AppSpec) else None,
         "stop_grace_period": _write_duration(given["stop_grace_period"]) if "stop_grace_period" in given else None,
-        "healthcheck": None if isinstance(spec, JobSpec) else _write_check(spec.health_check),
+        "healthcheck": None if isinstance(spec, JobSpec) else _write_healthcheck(spec.health_check),
         "ports": [
             {"target": each.container_port, "published": str(each.host_port), "protocol": each.protocol}
             | ({"host_ip": each.host_address} if each.host_address else {})
@@ -69,7 +69,7 @@ def write_spec(spec: AppSpec | JobSpec | SideContainer) -> tuple[dict[str, Any],
     return {key: value for key, value in service.items() if value}, sorted(given.keys() - written)
 
 
-def write_extension(spec: AppSpec | JobSpec, parent: str) -> tuple[dict[str, Any], list[str]]:
+def write_extending_service(spec: AppSpec | JobSpec, parent: str) -> tuple[dict[str, Any], list[str]]:
     """Export a worker or cron job that extends the service `parent` as a complete compose service.
 
     It is written in full because compose's `extends` cannot refer to an earlier YAML document.
@@ -93,7 +93,7 @@ def write_extension(spec: AppSpec | JobSpec, parent: str) -> tuple[dict[str, Any
     return {key: value for key, value in service.items() if value}, lost
 
 
-def _write_check(check: HealthCheck | None) -> dict[str, Any] | None:
+def _write_healthcheck(check: HealthCheck | None) -> dict[str, Any] | None:
     """Return a compose `healthcheck`, or None if there is no check or it does not run a command."""
     if check is None or not (check.disable or check.command):
         return None

@@ -20,23 +20,23 @@ from api.dispatch.batch import Operation, RecordWrite
 from api.dispatch.call import Call
 from api.formats import bounded_zstd
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.loader.built_images import MARKER
+from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.http.errors import Unavailable
 from api.specs.secret_values import has_value
-from api.specs.stored_inputs import rely_on
+from api.specs.stored_inputs import limit_to_author_permissions
 from api.views.stack import LABEL, find_files_secret
 from consensus.log.features import PROJECT_MOUNTS
 from consensus.model.namespace import short
 from consensus.model.ownership import AuthorRights
 from consensus.model.secret import SecretUnavailable
 from consensus.model.versions import MAX_BYTES
-from consensus.queries.authors import find_author_rights
+from consensus.queries.authors import find_author_permissions
 from consensus.queries.stack_property import EXTERNAL_LABEL, list_created, name_entry
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 
-NAME = LABEL
+SECRET_NAME = LABEL
 """The name of the secret that holds the files."""
-_NOUNS = {"volumes": "volume", "secrets": "secret", "config_files": "config file"}
+_RESOURCE_TYPE_NAMES = {"volumes": "volume", "secrets": "secret", "config_files": "config file"}
 
 
 class StoredFiles(ComposeFiles, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -82,7 +82,7 @@ async def load_decrypted(call: Call, stack: str) -> dict[str, str]:
     files = await _load_stored(call, stack, 0)
     if not isinstance(files, StoredFiles):
         return {}
-    rely_on(call, find_files_secret(call.state, stack), stack)
+    limit_to_author_permissions(call, find_files_secret(call.state, stack), stack)
     return files.decrypted
 
 
@@ -101,7 +101,7 @@ async def _load_stored(call: Call, stack: str, version: int) -> ComposeFiles | N
     return await trio.to_thread.run_sync(_unpack, value)
 
 
-class Storage(msgspec.Struct, frozen=True):
+class FileStoragePlan(msgspec.Struct, frozen=True):
     """The planned operations that store a stack's files, keyed by title.
 
     `has_files` says whether the files will be stored once the operations have run.
@@ -119,7 +119,7 @@ async def plan_storage(
     *,
     external: Collection[str] = (),
     rights: AuthorRights | None = None,
-) -> Storage:
+) -> FileStoragePlan:
     """Plan to store `files`, or to delete the files of an earlier deploy if `files` is None.
 
     `external` lists the objects that the files declare external, in the format of `name_entry`. For `rights`, see
@@ -127,12 +127,12 @@ async def plan_storage(
     """
     declared = {
         entry: f"{noun} {short(key)}"
-        for table, noun in (_NOUNS.items() if external else ())
+        for table, noun in (_RESOURCE_TYPE_NAMES.items() if external else ())
         for key in list_created(call.state, table, stack)
         if (entry := name_entry(table, key)) in external
     }
     given_up = " ".join(declared)
-    before, path = find_files_secret(call.state, stack), f"/security/secrets/{NAME}?namespace={stack}"
+    before, path = find_files_secret(call.state, stack), f"/security/secrets/{SECRET_NAME}?namespace={stack}"
     if files is not None and call.state.feature_level < PROJECT_MOUNTS:
         # Older nodes cannot decode file permissions or empty directories.
         plain = {name: replace(file, access=None) for name, file in files.files.items() if not name.endswith("/")}
@@ -145,14 +145,14 @@ async def plan_storage(
     labels = {**others, LABEL: stack, **({EXTERNAL_LABEL: given_up} if given_up else {})}
     content = {"value": base64.b64encode(data).decode(), "encoding": "base64", "labels": labels}
     if before is None:
-        new = {"name": NAME, "namespace": stack, "description": "The stack's compose file"}
+        new = {"name": SECRET_NAME, "namespace": stack, "description": "The stack's compose file"}
         verb, operation = "create", RecordWrite("POST", "/security/secrets/create", content | new, rights)
     elif data:
         verb, operation = "update", RecordWrite("PUT", path, content, rights)
     else:
         verb, operation = "delete", RecordWrite("DELETE", path)
     needed = bool(data) if before is None else labels != before.labels or not has_value(call, before, data)
-    if needed and not call.identity.reach(need := Need(Access.OPERATE, f"secrets:{verb}")).holds(stack):
+    if needed and not call.identity.reach(need := RequiredPermission(Access.OPERATE, f"secrets:{verb}")).holds(stack):
         problem, needed = f"you lack the permission {need.permission}", False
     warnings = [f"the files are not kept for later changes: {problem}"] if files is not None and problem else []
     if problem or not data:
@@ -160,22 +160,24 @@ async def plan_storage(
             f"{name}: the stack created it, so `stack rm --volumes` deletes it in spite of `external`"
             for name in declared.values()
         ]
-    return Storage({f"secret {NAME}": operation} if needed else {}, warnings, has_files=bool(data) and not problem)
+    return FileStoragePlan(
+        {f"secret {SECRET_NAME}": operation} if needed else {}, warnings, has_files=bool(data) and not problem
+    )
 
 
-async def plan_earlier_files(call: Call, stack: str, version: int) -> Mapping[str, Operation]:
+async def plan_restore_files(call: Call, stack: str, version: int) -> Mapping[str, Operation]:
     """Return the operations that restore this version of the files, keyed by title; {} if it no longer exists."""
     row = find_files_secret(call.state, stack)
     if row is None or version not in row.versions:
         return {}
     files = await _load_stored(call, stack, version)
-    external, rights = row.labels.get(EXTERNAL_LABEL, "").split(), find_author_rights(call.state, row, version)
+    external, rights = row.labels.get(EXTERNAL_LABEL, "").split(), find_author_permissions(call.state, row, version)
     return (await plan_storage(call, stack, files, external=external, rights=rights)).operations
 
 
 def is_generated(value: bytes) -> bool:
     """Return whether the stored files in `value` are a compose file that was generated for a build. Blocks."""
-    return _unpack(value).file.startswith(MARKER)
+    return _unpack(value).file.startswith(GENERATED_MARKER)
 
 
 def _pack(files: ComposeFiles) -> bytes:

@@ -17,12 +17,12 @@ from api.deploy_engine.variable_secrets import find_named_secrets
 from api.dispatch.call import Call
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.readings import Reading, compare_readings, read_files
-from api.formats.compose.secrecy import select_named
+from api.formats.compose.readings import InterpolatedProject, compare_interpolations, read_files
+from api.formats.compose.secrecy import select_referenced_variables
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_variables import list_other_secret_variables
 from api.http.errors import InvalidRequest
-from api.specs.stored_inputs import rely_on
+from api.specs.stored_inputs import limit_to_author_permissions
 from api.views.stack import find_files_secret
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret_references import PREFIX
@@ -41,7 +41,7 @@ class StoredStack:
         self._call, self._stack, self._files_version = call, stack, files_version
         self._files: ComposeFiles | None = None
         self._others: Variables = []
-        self._readings: dict[object, Reading] = {}
+        self._readings: dict[object, InterpolatedProject] = {}
 
     async def render(self, settings: StackSettings, *, has_contents: bool = False) -> Rendered:
         """Render the source with `settings`.
@@ -49,7 +49,9 @@ class StoredStack:
         If `has_contents`, include the secrets and config files that the files define. Raises InvalidRequest if the
         files are invalid with these variables.
         """
-        readings = await self.read_twice(settings) if has_contents or self.is_outdated(settings) else None
+        readings = (
+            await self.read_with_old_and_new_variables(settings) if has_contents or self.is_outdated(settings) else None
+        )
         values = name_references([*settings.secret_variables, *self._others])
         source = load_source(self._stack, self.source)
         return await trio.to_thread.run_sync(partial(render, self._stack, source, settings, values, readings=readings))
@@ -71,9 +73,9 @@ class StoredStack:
         stack = self._stack
         for name, number in ((STACK_LABEL, self._files_version), (SETTINGS_SECRET, version)):
             if (row := find_secret(call.state, stack, name)) is not None and number in (0, *row.versions):
-                rely_on(call, row, stack, number)
+                limit_to_author_permissions(call, row, stack, number)
         for row in find_named_secrets(call.state, stack, settings):
-            rely_on(call, row, stack)
+            limit_to_author_permissions(call, row, stack)
 
     def is_outdated(self, settings: StackSettings) -> bool:
         """Return whether the variables in `settings` may produce different specs than the stored source."""
@@ -84,9 +86,9 @@ class StoredStack:
     def names_new_databases(self, settings: StackSettings) -> bool:
         """Return whether the loaded files use database variables that are new or changed since their deploy."""
         new = {name for name, text in settings.database_variables.items() if self.source.variables.get(name) != text}
-        return self._files is not None and bool(select_named(self._files, new))
+        return self._files is not None and bool(select_referenced_variables(self._files, new))
 
-    async def read_twice(self, settings: StackSettings) -> Readings | None:
+    async def read_with_old_and_new_variables(self, settings: StackSettings) -> Readings | None:
         """Parse the files with their original variables and with those in `settings`, and compare the results.
 
         Returns None if this node cannot parse the files.
@@ -94,9 +96,9 @@ class StoredStack:
         if (original := await self.read_original(settings)) is None:
             return None
         present = await self._read(settings.file_variables, settings.secret_variables)
-        return compare_readings(original, present)
+        return compare_interpolations(original, present)
 
-    async def read_original(self, settings: StackSettings) -> Reading | None:
+    async def read_original(self, settings: StackSettings) -> InterpolatedProject | None:
         """Parse the files with the variables that their deploy used, or return None if this node cannot.
 
         `settings` supplies the secret values.
@@ -129,7 +131,7 @@ class StoredStack:
             self._others = [*decrypted.items(), *list_other_secret_variables(call, stack)]
         return self._files is not None
 
-    async def _read(self, variables: dict[str, str], secret_variables: Variables) -> Reading:
+    async def _read(self, variables: dict[str, str], secret_variables: Variables) -> InterpolatedProject:
         key = (tuple(sorted(variables.items())), tuple(secret_variables))
         if key not in self._readings:
             assert self._files is not None

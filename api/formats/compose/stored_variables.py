@@ -39,16 +39,16 @@ def load_variables(call: Call, stack: str) -> dict[str, str]:
 
 def list_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
     """Return a stack's secret variables as (name, value) pairs; [] if the namespace is no stack. Raises ApiError."""
-    present, earlier = _list_of_settings(call, namespace)
+    present, earlier = _list_settings_secrets(call, namespace)
     return [*present, *earlier, *load_variables(call, namespace).items()]
 
 
 def list_other_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
     """Return the stack's secret variables, apart from the current values in its settings. Raises ApiError."""
-    return [*_list_of_settings(call, namespace)[1], *load_variables(call, namespace).items()]
+    return [*_list_settings_secrets(call, namespace)[1], *load_variables(call, namespace).items()]
 
 
-def _list_of_settings(call: Call, stack: str) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
+def _list_settings_secrets(call: Call, stack: str) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
     """Return the current secret variables of the settings, and the earlier values of the secrets they refer to.
 
     Earlier values matter because a pipeline run may have read one just before a change, and a release's history still

@@ -11,7 +11,7 @@ from itertools import count
 
 from msgspec.structs import replace
 
-from api.deploy_engine.wanted import PROJECT_LABEL, Wanted
+from api.deploy_engine.wanted import PROJECT_LABEL, DesiredObjects
 from api.views.stack import LABEL
 from consensus.model.namespace import short
 from consensus.store.state import State
@@ -20,7 +20,9 @@ from consensus.store.tables import list_labelled
 _KINDS = ("app", "job")
 
 
-def spare_strangers(state: State, stack: str, wanted: Wanted, *, is_asked: bool) -> tuple[Wanted, list[str]]:
+def protect_other_projects(
+    state: State, stack: str, wanted: DesiredObjects, *, is_asked: bool
+) -> tuple[DesiredObjects, list[str]]:
     """Add the project's label to `wanted`, and exempt other projects' services from pruning if `is_asked`.
 
     Returns the updated objects and the names of the exempted services.

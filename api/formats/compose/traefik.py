@@ -19,13 +19,13 @@ from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
 from api.formats.compose.traefik_labels import (
-    Declared,
+    LabelDefinitions,
     Middlewares,
     Options,
     check_labels,
+    group_options_by_name,
     is_enabled,
     is_true,
-    read_named,
 )
 from api.formats.compose.traefik_middlewares import (
     RouterSettings,
@@ -34,9 +34,9 @@ from api.formats.compose.traefik_middlewares import (
     only_edits,
     redirects_to_https,
 )
-from api.formats.compose.traefik_overlaps import ALWAYS, Claim
+from api.formats.compose.traefik_overlaps import TOP_PRIORITY, RouterClaim
 from api.formats.compose.traefik_rules import NotCarried, estimate_rule, read_rule
-from api.formats.compose.traefik_static import FALSE, EntryPoint, Static
+from api.formats.compose.traefik_static import FALSE, EntryPoint, StaticConfig
 from api.formats.route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
 from consensus.model.expansion import get_allowance, spend
 from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect, ascii_domain
@@ -47,13 +47,13 @@ _ROUTER_OPTION = re.compile(
     r"rule|rulesyntax|entrypoints|middlewares|service|priority|observability\..*|tls(\.certresolver|\.domains.*)?"
 )
 _SERVICE_OPTION = re.compile(r"middlewares|loadbalancer\.(server\.(port|scheme)|sticky.*)")
-ONLY_REDIRECTS = "no route: its requests are only redirected to HTTPS"
+ONLY_REDIRECTS_WARNING = "no route: its requests are only redirected to HTTPS"
 _SECURE = re.compile(r"secure|https|tls|443", re.IGNORECASE)
-_OF_REDIRECTS = ("tls", "basic_auth", "allow_from", "login", "hsts", "headers", "cors", "rate_limit")
+_REDIRECT_ROUTE_FIELDS = ("tls", "basic_auth", "allow_from", "login", "hsts", "headers", "cors", "rate_limit")
 """The route fields that a redirect route may have."""
 
 
-class Labelled(Struct, kw_only=True):
+class LabelTranslation(Struct, kw_only=True):
     """The routes, secrets and warnings that result from one service's Traefik labels.
 
     Attributes:
@@ -67,7 +67,7 @@ class Labelled(Struct, kw_only=True):
     details: dict[tuple[str, tuple[str, str, bool]], list[HttpRoute]] = field(default_factory=dict)
     secrets: dict[str, str] = field(default_factory=dict)
     notes: list[Note] = field(default_factory=list)
-    claims: list[Claim] = field(default_factory=list)
+    claims: list[RouterClaim] = field(default_factory=list)
 
 
 class Backends(Struct, frozen=True):
@@ -98,25 +98,31 @@ class Backends(Struct, frozen=True):
 
 
 def translate_labels(
-    service: str, labels: Mapping[str, str], ports: Iterable[int], declared: Declared, static: Static, *, is_proxy: bool
-) -> Labelled:
+    service: str,
+    labels: Mapping[str, str],
+    ports: Iterable[int],
+    declared: LabelDefinitions,
+    static: StaticConfig,
+    *,
+    is_proxy: bool,
+) -> LabelTranslation:
     """Translate the Traefik labels of `service`, whose containers expose the TCP `ports`, into routes.
 
     Traefik's own service (`is_proxy`) gets no routes. Only the requests that its routers may match are recorded.
     """
-    result, place = Labelled(), f"services.{service}.labels"
-    routers, middlewares = read_named(labels, "http.routers"), declared.middlewares
+    result, place = LabelTranslation(), f"services.{service}.labels"
+    routers, middlewares = group_options_by_name(labels, "http.routers"), declared.middlewares
     if not is_enabled(labels, static):
         if routers:
             result.notes.append(Note(place, "no routes: `traefik.enable` is not true"))
         return result
     for kind in ("tcp", "udp"):
-        for name, options in read_named(labels, f"{kind}.routers").items():
+        for name, options in group_options_by_name(labels, f"{kind}.routers").items():
             where = f"{place}.traefik.{kind}.routers.{name}"
             result.notes.append(Note(where, "no route: only `ports` publishes TCP and UDP"))
             if kind == "tcp" and not _has_tls(options):
                 result.claims += _list_tcp_claims(options, static, where)
-    services = read_named(labels, "http.services")
+    services = group_options_by_name(labels, "http.services")
     backends = Backends(service, services, tuple(ports))
     # If several routers match the same requests, the first in this order gets the route.
     for name in sorted(routers, key=lambda name: (-_priority(routers[name]), name)):
@@ -125,7 +131,7 @@ def translate_labels(
         try:
             entry_points = _choose_entry_points(options, static)
         except NotCarried as error:
-            result.notes.append(_note_no_route(where, error))
+            result.notes.append(_make_no_route_warning(where, error))
             continue
         names = [*(each.middlewares for each in entry_points.values()), options.get("middlewares", "")]
         # A router without a service may still redirect.
@@ -146,10 +152,10 @@ def translate_labels(
                     _add_routes(result, options, tls, where, declared, backends)
                     is_routed = True
                 else:
-                    result.notes.append(Note(where, ONLY_REDIRECTS))
+                    result.notes.append(Note(where, ONLY_REDIRECTS_WARNING))
         except NotCarried as error:
             result.routes, result.routers = before
-            result.notes.append(_note_no_route(where, error))
+            result.notes.append(_make_no_route_warning(where, error))
         claim = _make_claim(options, entry_points, middlewares, service, where, is_routed=is_routed)
         if not is_routed and (named := options.get("service", "").removesuffix("@docker")) and named not in services:
             claim = replace(claim, service=named)
@@ -158,19 +164,19 @@ def translate_labels(
     return result
 
 
-def list_foreign_routers(proxy: str, labelled: Labelled) -> Iterator[Note]:
+def list_foreign_routers(proxy: str, labelled: LabelTranslation) -> Iterator[Note]:
     """Yield a warning for each router in Traefik's own labels that targets another container's service."""
     for where, service in {claim.where: claim.service for claim in labelled.claims}.items():
         if service and service != proxy and "@" not in service:
-            yield _note_no_route(where, NotCarried(f"service {service!r} is not in the labels of {proxy}"))
+            yield _make_no_route_warning(where, NotCarried(f"service {service!r} is not in the labels of {proxy}"))
 
 
-def _note_no_route(where: str, error: NotCarried) -> Note:
+def _make_no_route_warning(where: str, error: NotCarried) -> Note:
     return Note(where, f"no route: {error}; `x-hivemind: {{routes: …}}` sets one")
 
 
 def _add_routes(
-    result: Labelled, options: Options, tls: str, where: str, declared: Declared, backends: Backends
+    result: LabelTranslation, options: Options, tls: str, where: str, declared: LabelDefinitions, backends: Backends
 ) -> None:
     """Add the routes of one router. Raises NotCarried."""
     if "tls.options" in options:
@@ -197,16 +203,16 @@ def _add_routes(
         redirects, patterns = settings.redirects[domain], tuple(settings.patterns[domain])
         route = HttpRoute(domain=domain, path=path, exact=is_exact, tls=tls, redirects=patterns)
         if (whole := redirects.get(None)) is not None:
-            kept = {name: fields[name] for name in _OF_REDIRECTS if name in fields}
-            route = replace(route, **kept, redirect=whole.of_path(path) if is_exact else whole)
+            kept = {name: fields[name] for name in _REDIRECT_ROUTE_FIELDS if name in fields}
+            route = replace(route, **kept, redirect=whole.for_exact_path(path) if is_exact else whole)
         elif is_exact and path in redirects:
             route = replace(route, redirect=redirects[path])
         else:
             route = replace(route, **fields)
-            details = _list_details(route, path, settings.strip, redirects, where, result)
+            details = _list_subpath_routes(route, path, settings.strip, redirects, where, result)
             result.details[where, route.key] = list(details)
             route = _apply_strip(route, path, settings.strip, where, result)
-        _add(result, route, where)
+        _add_route(result, route, where)
     result.secrets |= settings.secrets
     result.notes += (Note(where, warning) for warning in dict.fromkeys(warnings))
     if "login" in fields and (caveat := fields["login"].forward.server.caveat):
@@ -216,7 +222,7 @@ def _add_routes(
         result.notes.append(Note(where, assumed))
 
 
-def _choose_entry_points(options: Options, static: Static) -> dict[str, EntryPoint]:
+def _choose_entry_points(options: Options, static: StaticConfig) -> dict[str, EntryPoint]:
     """Return the router's public entry points, by name. Raises NotCarried if it has none."""
     names = [name.strip().lower() for name in options.get("entrypoints", "").split(",") if name.strip()]
     chosen = static.choose_entry_points(names)
@@ -262,8 +268,10 @@ def _make_claim(
     where: str,
     *,
     is_routed: bool,
-) -> Claim:
-    """Build a `Claim` with the router's priority and access controls, initially covering all domains and paths."""
+) -> RouterClaim:
+    """Build a `RouterClaim` with the router's priority and access controls, initially covering all domains and
+    paths.
+    """
     chain = {name.removesuffix("@docker"): each for name, each in expand_chain(options["middlewares"], middlewares)}
     guards = {name for name, each in chain.items() if may_protect(each)}
     edits = frozenset(name for name in guards if only_edits(chain[name]))
@@ -272,7 +280,7 @@ def _make_claim(
         guards.add(options["service"])
     priority, has_tls, redirects = _priority(options), _has_tls(options), _redirects(options, middlewares)
     lanes = {(name, has_tls or each.has_tls): each for name, each in entry_points.items()}
-    return Claim(
+    return RouterClaim(
         where=where,
         service=service,
         priority=priority,
@@ -285,18 +293,18 @@ def _make_claim(
     )
 
 
-def _list_claims(claim: Claim, rule: str, static: Static) -> list[Claim]:
+def _list_claims(claim: RouterClaim, rule: str, static: StaticConfig) -> list[RouterClaim]:
     """Narrow `claim` to the domains and paths that `rule` matches, overestimating if the rule is unsupported."""
     if not rule:
         # Traefik's built-in default rule matches the container name, which is not a public domain.
-        return [replace(claim, priority=ALWAYS)] if static.has_default_rule else []
+        return [replace(claim, priority=TOP_PRIORITY)] if static.has_default_rule else []
     return [
         replace(claim, domain=domain and ascii_domain(domain), path=path or "/", is_exact=is_exact)
         for domain, path, is_exact in estimate_rule(rule)
     ]
 
 
-def _list_tcp_claims(options: Options, static: Static, where: str) -> list[Claim]:
+def _list_tcp_claims(options: Options, static: StaticConfig, where: str) -> list[RouterClaim]:
     """Return the claim of a TCP router without TLS.
 
     Such a router receives the plaintext connections on its entry points before any HTTP router does.
@@ -305,10 +313,10 @@ def _list_tcp_claims(options: Options, static: Static, where: str) -> list[Claim
         lanes = frozenset((name, False) for name in _choose_entry_points(options, static))
     except NotCarried:
         return []
-    return [Claim(where=where, priority=ALWAYS, guards=frozenset({"its TCP router"}), lanes=lanes)]
+    return [RouterClaim(where=where, priority=TOP_PRIORITY, guards=frozenset({"its TCP router"}), lanes=lanes)]
 
 
-def _add(result: Labelled, route: HttpRoute, where: str) -> None:
+def _add_route(result: LabelTranslation, route: HttpRoute, where: str) -> None:
     """Add a router's route to `result`. An HTTP router and an HTTPS router for the same path merge into one route."""
     get_allowance().spend_tree(route)
     problem = next(route.problems(), None)
@@ -333,13 +341,13 @@ def _redirects(options: Options, middlewares: Middlewares) -> bool:
     return any(redirects_to_https(each) for _, each in expand_chain(options.get("middlewares", ""), middlewares))
 
 
-def _list_details(
+def _list_subpath_routes(
     route: HttpRoute,
     path: str,
     strip: Sequence[Sequence[str]],
     redirects: Mapping[str | None, Redirect],
     where: str,
-    result: Labelled,
+    result: LabelTranslation,
 ) -> Iterator[HttpRoute]:
     """Yield extra routes for subpaths of the rule's `path` that a middleware strips or redirects separately."""
     prefixes = [] if route.exact else list(dict.fromkeys(each for prefixes in strip for each in prefixes))
@@ -363,7 +371,7 @@ def _list_details(
 
 
 def _apply_strip(
-    route: HttpRoute, path: str, strip: Iterable[Sequence[str]], where: str, result: Labelled
+    route: HttpRoute, path: str, strip: Iterable[Sequence[str]], where: str, result: LabelTranslation
 ) -> HttpRoute:
     """Apply StripPrefix middlewares to the route for `path`. Each strips the first of its prefixes that matches."""
     stripped = ""

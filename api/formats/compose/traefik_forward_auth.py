@@ -12,11 +12,11 @@ from api.formats.compose.traefik_rules import NotCarried
 from consensus.model.forward_auth import ForwardAuth
 
 _PREFIX = re.compile(r"(?:\(\?i\))?\^([A-Za-z0-9_-]+)(?:\.\*\$?)?")
-_READ = frozenset((
+_SUPPORTED_OPTIONS = frozenset((
     "address", "authrequestheaders", "authresponseheaders", "authresponseheadersregex", "addauthcookiestoresponse",
     "authsigninurl", "preservelocationheader", "preserverequestmethod",
 ))  # fmt: skip
-_WITHOUT_EFFECT = frozenset((
+_IGNORED_OPTIONS = frozenset((
     "trustforwardheader", "headerfield", "maxbodysize", "maxresponsebodysize", "tls.insecureskipverify", "tls.ca",
 ))  # fmt: skip
 """Options that can safely be ignored.
@@ -37,7 +37,7 @@ def translate_forward_auth(name: str, middleware: Options) -> ForwardAuth:
         return tuple(split_list(options.get(option, "")))
 
     for option in options:
-        if option not in _READ | _WITHOUT_EFFECT and (option != "forwardbody" or read_flag(option)):
+        if option not in _SUPPORTED_OPTIONS | _IGNORED_OPTIONS and (option != "forwardbody" or read_flag(option)):
             raise NotCarried(f"`forwardauth.{option}` of middleware {name!r} is not supported")
     response_headers = read_list("authresponseheaders")
     if pattern := options.get("authresponseheadersregex"):

@@ -13,12 +13,12 @@ from consensus.model.route_headers import Cors
 
 REQUEST_HEADER = "headers.customrequestheaders."
 _RESPONSE_HEADER = "headers.customresponseheaders."
-_SWITCHES = {
+_BOOLEAN_HEADER_OPTIONS = {
     "headers.framedeny": ("X-Frame-Options", "DENY"),
     "headers.contenttypenosniff": ("X-Content-Type-Options", "nosniff"),
     "headers.browserxssfilter": ("X-Xss-Protection", "1; mode=block"),
 }
-_TEXTS = {
+_STRING_HEADER_OPTIONS = {
     "headers.customframeoptionsvalue": "X-Frame-Options",
     "headers.custombrowserxssvalue": "X-Xss-Protection",
     "headers.contentsecuritypolicy": "Content-Security-Policy",
@@ -39,7 +39,12 @@ CORS_OPTIONS = frozenset((*_CORS_LISTS, _CREDENTIALS, _MAX_AGE, "headers.addvary
 
 def is_response_option(option: str) -> bool:
     """Return whether `list_response_headers` reads this option."""
-    return option in _SWITCHES or option in _TEXTS or option in _HSTS_PARTS or option.startswith(_RESPONSE_HEADER)
+    return (
+        option in _BOOLEAN_HEADER_OPTIONS
+        or option in _STRING_HEADER_OPTIONS
+        or option in _HSTS_PARTS
+        or option.startswith(_RESPONSE_HEADER)
+    )
 
 
 def list_response_headers(options: Options) -> Iterator[tuple[str, str, str]]:
@@ -47,8 +52,12 @@ def list_response_headers(options: Options) -> Iterator[tuple[str, str, str]]:
     for option, value in options.items():
         if option.startswith(_RESPONSE_HEADER):
             yield option, option.removeprefix(_RESPONSE_HEADER).title(), value
-    yield from ((option, name, options[option]) for option, name in _TEXTS.items() if options.get(option))
-    yield from ((option, *header) for option, header in _SWITCHES.items() if is_true(options.get(option, "")))
+    yield from (
+        (option, name, options[option]) for option, name in _STRING_HEADER_OPTIONS.items() if options.get(option)
+    )
+    yield from (
+        (option, *header) for option, header in _BOOLEAN_HEADER_OPTIONS.items() if is_true(options.get(option, ""))
+    )
     parts = [option for option in _HSTS_PARTS if is_true(options.get(option, ""))]
     if parts and is_count(seconds := options.get("headers.stsseconds", "")) and int(seconds):
         value = f"max-age={int(seconds)}" + "".join(_HSTS_PARTS[option] for option in parts)

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from msgspec import Struct
 
 from api.formats.compose.traefik_rules import NotCarried
-from api.formats.compose.traefik_static import TRUE, Static
+from api.formats.compose.traefik_static import TRUE, StaticConfig
 
 Options = Mapping[str, str]
 Middlewares = Mapping[str, Options]
@@ -20,7 +20,7 @@ Middlewares = Mapping[str, Options]
 _KNOWN = re.compile(r"traefik\.http\.(routers|services|middlewares|serverstransports)\.[^.]+\..+", re.IGNORECASE)
 
 
-class Declared(Struct, frozen=True):
+class LabelDefinitions(Struct, frozen=True):
     """The definitions in all services' Traefik labels combined. Any router may use any of the `middlewares`.
 
     `has_route_rules` says whether the cluster supports headers, CORS, rate limits and patterns on routes.
@@ -44,7 +44,7 @@ def unescape_dollars(value: str) -> str:
     return value.replace("$$", "$")
 
 
-def is_enabled(labels: Mapping[str, str], static: Static) -> bool:
+def is_enabled(labels: Mapping[str, str], static: StaticConfig) -> bool:
     """Return whether Traefik is enabled for the service that has these labels."""
     given = [is_true(value) for label, value in labels.items() if label.lower() == "traefik.enable"]
     return all(given) if given else static.exposes_by_default
@@ -57,7 +57,7 @@ def check_labels(labels: Mapping[str, str]) -> None:
             raise NotCarried(f"the label `{label}` is unknown")
 
 
-def read_named(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]]:
+def group_options_by_name(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]]:
     """Group the labels of a `kind`, such as ``http.routers``, into options by name. Names are case-insensitive."""
     prefix = f"traefik.{kind}."
     names: dict[str, str] = {}
@@ -69,18 +69,20 @@ def read_named(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]
     return found
 
 
-def read_declared(services: Iterable[Mapping[str, str]], static: Static, *, has_route_rules: bool) -> Declared:
+def read_label_definitions(
+    services: Iterable[Mapping[str, str]], static: StaticConfig, *, has_route_rules: bool
+) -> LabelDefinitions:
     """Collect the middlewares and conflicting routers of all services. `services` holds each service's labels."""
     middlewares: dict[str, Options] = {}
     routers: dict[str, Options] = {}
     conflicting = set()
     for labels in (each for each in services if is_enabled(each, static)):
-        for name, options in read_named(labels, "http.middlewares").items():
+        for name, options in group_options_by_name(labels, "http.middlewares").items():
             if middlewares.setdefault(name, options) != options:
                 middlewares[name] = {}
-        for name, options in read_named(labels, "http.routers").items():
+        for name, options in group_options_by_name(labels, "http.routers").items():
             known = routers.setdefault(name, options)
             # A router that names no service targets its own container, so the two definitions differ.
             if known is not options and (known != options or "service" not in options):
                 conflicting.add(name)
-    return Declared(middlewares, frozenset(conflicting), has_route_rules)
+    return LabelDefinitions(middlewares, frozenset(conflicting), has_route_rules)

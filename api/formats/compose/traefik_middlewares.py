@@ -43,7 +43,7 @@ from consensus.model.route_patterns import PathRewrite, PatternRedirect
 
 _KEEPS_PATH = re.compile(r"(https://)?\$\$?\{?1\}?/?")
 """Matches redirect replacements that only add a slash or HTTPS, and so restrict no access."""
-_HARMLESS = frozenset((
+_NON_GUARD_MIDDLEWARES = frozenset((
     "buffering", "circuitbreaker", "compress", "contenttype", "errors", "grpcweb", "headers", "inflightreq",
     "ratelimit", "redirectscheme", "retry", "stripprefix", "stripprefixregex",
 ))  # fmt: skip
@@ -58,12 +58,12 @@ _PLAIN_HEADERS = frozenset((
 
 A middleware that overwrites any other header may be there to stop clients from forging a login.
 """
-_READ_TOGETHER = frozenset((
+_GROUPED_OPTIONS = frozenset((
     "addprefix.prefix", "replacepath.path", "replacepathregex.regex", "replacepathregex.replacement",
     "redirectregex.regex", "redirectregex.replacement", "redirectregex.permanent",
     "ratelimit.average", "ratelimit.period", "ratelimit.burst", *CORS_OPTIONS,
 ))  # fmt: skip
-_WITHOUT_EFFECT = frozenset((
+_IGNORED_OPTIONS = frozenset((
     "redirectscheme.permanent", "stripprefix.forceslash", "headers.forcestsheader",
     "buffering.memrequestbodybytes", "buffering.memresponsebodybytes",
 ))  # fmt: skip
@@ -87,7 +87,7 @@ def may_protect(middleware: Options) -> bool:
     if _KEEPS_PATH.fullmatch(middleware.get("redirectregex.replacement", "")) or _rewrites_well_known(middleware):
         return False
     return any(
-        option.partition(".")[0] not in _HARMLESS
+        option.partition(".")[0] not in _NON_GUARD_MIDDLEWARES
         or option.startswith("headers.allowedhosts")
         or (option.startswith(REQUEST_HEADER[:-1]) and option.removeprefix(REQUEST_HEADER) not in _PLAIN_HEADERS)
         for option in middleware
@@ -166,12 +166,12 @@ class RouterSettings:
             self._add_forward_auth(name, options)
             return
         if kind in _REWRITING:
-            with self._attempt(name, options, kind):
+            with self._handle_unsupported(name, options, kind):
                 self._add_rewrite(translate_rewrite(kind, options))
         elif kind == "redirectregex":
             self._add_redirects(name, options)
         elif kind == "ratelimit":
-            with self._attempt(name, options, kind):
+            with self._handle_unsupported(name, options, kind):
                 self._add_rate_limit(options)
         elif kind == "headers":
             self._add_response_headers(name, options)
@@ -180,7 +180,7 @@ class RouterSettings:
         elif kind in ("ipallowlist", "ipwhitelist") and f"{kind}.sourcerange" not in options:
             raise NotCarried(f"middleware {name!r} has no `sourceRange`")
         for option, value in options.items():
-            if option not in _READ_TOGETHER and option not in _WITHOUT_EFFECT and not is_response_option(option):
+            if option not in _GROUPED_OPTIONS and option not in _IGNORED_OPTIONS and not is_response_option(option):
                 self._add_option(name, option, value)
 
     def _add_option(self, name: str, option: str, value: str) -> None:
@@ -189,10 +189,10 @@ class RouterSettings:
                 pass
             case "basicauth.removeheader":
                 if is_true(value):
-                    with self._attempt(name, None, option):
+                    with self._handle_unsupported(name, None, option):
                         self._set_request_header("Authorization", "")
             case "basicauth.headerfield":
-                with self._attempt(name, {option: value}, option):
+                with self._handle_unsupported(name, {option: value}, option):
                     self._set_request_header(value.title(), "")
                     self._user_header = value.title()
                     del self._request[self._user_header]
@@ -226,7 +226,7 @@ class RouterSettings:
             case "headers.customrequestheaders.x-forwarded-for" if value:
                 self.warnings.append(f"ignored: `{option}` of middleware {name!r}: it has the client's address")
             case _ if option.startswith(REQUEST_HEADER):
-                with self._attempt(name, {option: value}, option):
+                with self._handle_unsupported(name, {option: value}, option):
                     self._set_request_header(option.removeprefix(REQUEST_HEADER).title(), unescape_dollars(value))
             case "buffering.maxrequestbodybytes" if is_count(value):
                 if int(value):
@@ -239,7 +239,7 @@ class RouterSettings:
                 raise NotCarried(f"`{option}` of middleware {name!r} is not supported, and may protect the service")
 
     @contextmanager
-    def _attempt(self, name: str, dropped: Options | None, option: str) -> Iterator[None]:
+    def _handle_unsupported(self, name: str, dropped: Options | None, option: str) -> Iterator[None]:
         """Handle a ValueError from translating an option inside the `with` block.
 
         Raises NotCarried if the `dropped` options may protect the service. Otherwise, records a warning.
@@ -293,7 +293,7 @@ class RouterSettings:
 
     def _add_response_headers(self, name: str, options: Options) -> None:
         for option, header, value in list_response_headers(options):
-            with self._attempt(name, None, option):
+            with self._handle_unsupported(name, None, option):
                 self._require_route_rules()
                 if problem := find_header_problem(header, value, is_request=False):
                     raise ValueError(problem)
@@ -303,7 +303,7 @@ class RouterSettings:
                 if header != "Strict-Transport-Security" or "hsts" not in self._fields:
                     self._response.setdefault(header, unescape_dollars(value))
         if given := CORS_OPTIONS.intersection(options):
-            with self._attempt(name, None, min(given)):
+            with self._handle_unsupported(name, None, min(given)):
                 self._require_route_rules()
                 cors = translate_cors(options, is_behind_login="basic_auth" in self._fields or "login" in self._fields)
                 if self._fields.setdefault("cors", cors) != cors:
@@ -337,7 +337,7 @@ class RouterSettings:
         if len(paths) == len(prefixes) and not self._rewrites:
             self.strip.append(paths)
             return
-        with self._attempt(name, None, option):
+        with self._handle_unsupported(name, None, option):
             self._add_rewrite(translate_strip(pattern for _, pattern in prefixes))
             self.warnings.append(f"middleware {name!r} strips its prefix without sending X-Forwarded-Prefix")
 
@@ -357,7 +357,7 @@ class RouterSettings:
                 self.redirects[domain] = found | known
             elif None not in known:
                 hides_nothing = found is not None and None not in found
-                with self._attempt(name, None if hides_nothing else options, "redirectregex.regex"):
+                with self._handle_unsupported(name, None if hides_nothing else options, "redirectregex.regex"):
                     self._add_pattern_redirect(self.patterns[domain], options)
 
     def _add_pattern_redirect(self, known: list[PatternRedirect], options: Options) -> None:

@@ -19,19 +19,19 @@ from msgspec.structs import replace
 from api.deploy_engine.notes import Note
 from consensus.model.http_route import OFF, WILDCARD, HttpRoute, Redirect, wildcard_of
 
-Lane = tuple[str, bool]
+Entrance = tuple[str, bool]
 """A public entry point's name, and whether the connection uses TLS.
 
 Only routers in the same lane compete for a request.
 """
-ALWAYS = 2**64
+TOP_PRIORITY = 2**64
 """A priority higher than that of any HTTP router."""
-_OTHER = "\0"
+_UNMATCHED_SUFFIX = "\0"
 """A path suffix that no rule contains, used to build sample request paths."""
-_WAY_OUT = "set the routes by `x-hivemind: {routes: …}`"
+_EXPLICIT_ROUTES_HINT = "set the routes by `x-hivemind: {routes: …}`"
 
 
-class Claim(Struct, frozen=True, kw_only=True):
+class RouterClaim(Struct, frozen=True, kw_only=True):
     """A set of requests that a Traefik router may match, with the router's access controls.
 
     Attributes:
@@ -51,8 +51,8 @@ class Claim(Struct, frozen=True, kw_only=True):
     priority: int
     guards: frozenset[str]
     edits: frozenset[str] = frozenset()
-    lanes: frozenset[Lane]
-    redirected: frozenset[Lane] = frozenset()
+    lanes: frozenset[Entrance]
+    redirected: frozenset[Entrance] = frozenset()
     is_certain: bool = False
 
     @property
@@ -63,31 +63,33 @@ class Claim(Struct, frozen=True, kw_only=True):
         return path == self.path if self.is_exact else path.startswith(self.path)
 
 
-class Translated(Struct, frozen=True):
+class TranslatedRoute(Struct, frozen=True):
     """A translated route, the claim of the router it came from, and that router's extra routes for subpaths."""
 
     route: HttpRoute
-    router: Claim
+    router: RouterClaim
     details: tuple[HttpRoute, ...] = ()
 
 
-def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes: list[Note]) -> list[Translated]:
+def restrict_overlapping_routes(
+    routes: Sequence[TranslatedRoute], claims: Sequence[RouterClaim], notes: list[Note]
+) -> list[TranslatedRoute]:
     """Return `routes`, restricted wherever they would expose more than Traefik does.
 
     Where that is impossible, append a refusal to `notes`.
     """
-    claims_by_domain: dict[str | None, list[Claim]] = defaultdict(list)
-    routes_by_domain: dict[str, list[Translated]] = defaultdict(list)
+    claims_by_domain: dict[str | None, list[RouterClaim]] = defaultdict(list)
+    routes_by_domain: dict[str, list[TranslatedRoute]] = defaultdict(list)
     for claim in claims:
         claims_by_domain[claim.domain].append(claim)
     for each in routes:
         routes_by_domain[each.route.domain].append(each)
-    secure_only, added = set[Translated](), dict[Translated, None]()
+    secure_only, added = set[TranslatedRoute](), dict[TranslatedRoute, None]()
     refusals: dict[str, Note] = {}
     for domain in filter(None, list(claims_by_domain)):
         names = dict.fromkeys((domain, wildcard_of(domain)))
         rivals = [claim for name in (*names, None) for claim in claims_by_domain[name]]
-        for path in _list_paths(rivals):
+        for path in _list_sample_paths(rivals):
             chosen = next(filter(None, (_choose_route(routes_by_domain[name], path) for name in names)), None)
             if chosen is None or chosen.route.redirect is not None:
                 continue
@@ -99,14 +101,14 @@ def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes:
                 continue
             is_bare = path == route.path and all(claim.where != chosen.router.where for claim in matching)
             if is_bare and not route.domain.startswith(WILDCARD):
-                added[Translated(_redirect_to_folder(route), chosen.router)] = None
+                added[TranslatedRoute(_redirect_to_folder(route), chosen.router)] = None
             else:
                 rival, problem = conflict
-                shown = domain + path.removesuffix(_OTHER)
-                message = f"router {chosen.router.name!r} would handle some requests to {shown} {problem}{_WAY_OUT}"
+                shown = domain + path.removesuffix(_UNMATCHED_SUFFIX)
+                message = f"router {chosen.router.name!r} would handle some requests to {shown} {problem}{_EXPLICIT_ROUTES_HINT}"
                 refusals.setdefault(rival.where, Note(rival.where, message, refused=True))
     notes += refusals.values()
-    notes += (note for note in _note_prefixes(claims, routes_by_domain) if not refusals)
+    notes += (note for note in _warn_about_partial_prefixes(claims, routes_by_domain) if not refusals)
     for where in sorted({each.router.where for each in secure_only}):
         notes.append(Note(where, "plain HTTP is redirected to HTTPS, since Traefik guards it in another way"))
     for each in added:
@@ -119,19 +121,24 @@ def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes:
         details = [
             one
             for one in each.details
-            if _choose_route(others, one.path if one.exact else f"{one.path}/{_OTHER}") is each
+            if _choose_route(others, one.path if one.exact else f"{one.path}/{_UNMATCHED_SUFFIX}") is each
         ]
-        closed += [Translated(replace(one, keep_http=keep_http), each.router) for one in (each.route, *details)]
+        closed += [TranslatedRoute(replace(one, keep_http=keep_http), each.router) for one in (each.route, *details)]
     return [*closed, *added]
 
 
-def _note_prefixes(claims: Iterable[Claim], routes_by_domain: Mapping[str, Sequence[Translated]]) -> Iterator[Note]:
+def _warn_about_partial_prefixes(
+    claims: Iterable[RouterClaim], routes_by_domain: Mapping[str, Sequence[TranslatedRoute]]
+) -> Iterator[Note]:
     """Warn about each prefix such as `PathPrefix(/api)` that matches `/apiv2` in Traefik but not as a route."""
     prefixes = {(claim.where, claim.domain, claim.path): claim for claim in claims if not claim.is_exact}
     noted = set()
     for (where, domain, path), claim in prefixes.items():
         routes = routes_by_domain.get(domain or "", ())
-        own, other = _choose_route(routes, path + "/" + _OTHER), _choose_route(routes, path + _OTHER)
+        own, other = (
+            _choose_route(routes, path + "/" + _UNMATCHED_SUFFIX),
+            _choose_route(routes, path + _UNMATCHED_SUFFIX),
+        )
         if path.endswith("/") or own is None or own.router.where != where or (where, path) in noted:
             continue
         if other is None or other.router.service != claim.service or replace(other.route, path=path) != own.route:
@@ -139,18 +146,26 @@ def _note_prefixes(claims: Iterable[Claim], routes_by_domain: Mapping[str, Seque
             yield Note(where, f"gets {path} and {path}/…, but not {path}v2 as in Traefik: name such paths, too")
 
 
-def _list_paths(claims: Iterable[Claim]) -> list[str]:
+def _list_sample_paths(claims: Iterable[RouterClaim]) -> list[str]:
     """Return one sample path for each class of requests that routers or routes can distinguish."""
     paths = {claim.path.rstrip("/") for claim in claims}
-    return sorted({path + end for path in paths for end in ("/", f"/{_OTHER}", *(("", _OTHER) if path else ()))})
+    return sorted(
+        {
+            path + end
+            for path in paths
+            for end in ("/", f"/{_UNMATCHED_SUFFIX}", *(("", _UNMATCHED_SUFFIX) if path else ()))
+        }
+    )
 
 
-def _choose_route(routes: Iterable[Translated], path: str) -> Translated | None:
+def _choose_route(routes: Iterable[TranslatedRoute], path: str) -> TranslatedRoute | None:
     having = (each for each in routes if each.route.has(path))
     return max(having, key=lambda each: (each.route.exact, len(each.route.path)), default=None)
 
 
-def _find_conflict(own: Claim, matching: Sequence[Claim], path: str, *, has_tls: bool) -> tuple[Claim, str] | None:
+def _find_conflict(
+    own: RouterClaim, matching: Sequence[RouterClaim], path: str, *, has_tls: bool
+) -> tuple[RouterClaim, str] | None:
     """Return a router that Traefik may choose and that is stricter than `own`, and a description of the difference."""
     lanes = {lane for claim in matching for lane in claim.lanes if lane[1] == has_tls}
     if has_tls and not any(lane[1] for lane in own.lanes):
@@ -165,7 +180,7 @@ def _find_conflict(own: Claim, matching: Sequence[Claim], path: str, *, has_tls:
         for claim in winners:
             edits = claim.edits if claim.service == own.service else frozenset()
             if lost := (claim.guards | edits) - own.guards - own.edits:
-                hint = "end a guarded PathPrefix with a slash, or " if path == claim.path + _OTHER else ""
+                hint = "end a guarded PathPrefix with a slash, or " if path == claim.path + _UNMATCHED_SUFFIX else ""
                 return claim, f"without {', '.join(sorted(lost))}; {hint}"
             # A header or a prefix may also grant access.
             if claim.service == own.service and lane not in claim.redirected and (added := own.edits - edits):
@@ -180,13 +195,13 @@ def _find_conflict(own: Claim, matching: Sequence[Claim], path: str, *, has_tls:
     return None
 
 
-def _list_winners(matching: Sequence[Claim], lane: Lane) -> Iterator[Claim]:
+def _list_winners(matching: Sequence[RouterClaim], lane: Entrance) -> Iterator[RouterClaim]:
     """Yield the routers that may receive a request. Traefik may choose any of those with equal priority."""
     present = [claim for claim in matching if lane in claim.lanes]
     # Older versions of Traefik have no wildcards in Host(…).
     certain = [claim for claim in present if claim.is_certain]
     named = [claim for claim in certain if not (claim.domain or "").startswith(WILDCARD)]
-    least = max((claim.priority for claim in named or certain), default=-ALWAYS)
+    least = max((claim.priority for claim in named or certain), default=-TOP_PRIORITY)
     return (claim for claim in present if claim.priority >= least)
 
 

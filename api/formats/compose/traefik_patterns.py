@@ -17,9 +17,9 @@ from consensus.model.route_patterns import PathRewrite, PatternRedirect, count_g
 
 _GROUP = re.compile(r"\\.|\[(?:[^]\[\\]|\\.)*\]|(?P<opening>\((?:\?P?<(?P<name>\w+)>|(?!\?)))")
 _REFERENCE = re.compile(r"\$(?:\{(\w+)\}|(\w+))|[^$]+|\$", re.ASCII)
-_IN_PATHS = "!&()*+,;=:@/%"
+_SAFE_PATH_CHARACTERS = "!&()*+,;=:@/%"
 _LITERAL = re.compile(r"\^?((?:/(?:[\w~-]|\\\.)+)+/?)", re.ASCII)
-_LONGEST = 1024
+_MAX_PATTERN_LENGTH = 1024
 _Rule = TypeVar("_Rule", PathRewrite, PatternRedirect)
 
 
@@ -27,19 +27,21 @@ def translate_rewrite(kind: str, options: Options) -> PathRewrite:
     """Translate a middleware whose `kind` is addprefix, replacepath or replacepathregex into a path rewrite."""
     if kind == "replacepathregex":
         regex, replacement = (options.get(f"{kind}.{name}", "").strip() for name in ("regex", "replacement"))
-        pattern, to = _translate(regex, replacement, _IN_PATHS)
+        pattern, to = _translate(regex, replacement, _SAFE_PATH_CHARACTERS)
         return _check(PathRewrite(pattern=pattern, to=to))
     path = options.get("addprefix.prefix" if kind == "addprefix" else "replacepath.path", "")
     if not path:
         raise ValueError("expected a path")
     if kind == "addprefix":
-        return _check(PathRewrite(pattern="^/", to=quote(f"{path}/", _IN_PATHS.replace("%", ""), errors="replace")))
-    return _check(PathRewrite(pattern="^/.*", to=quote(path, _IN_PATHS, errors="replace")))
+        return _check(
+            PathRewrite(pattern="^/", to=quote(f"{path}/", _SAFE_PATH_CHARACTERS.replace("%", ""), errors="replace"))
+        )
+    return _check(PathRewrite(pattern="^/.*", to=quote(path, _SAFE_PATH_CHARACTERS, errors="replace")))
 
 
 def translate_strip(patterns: Iterable[str]) -> PathRewrite:
     """Return a rewrite that strips the first of `patterns` that matches the start of a path."""
-    pattern, to = _translate(f"^(?:{'|'.join(patterns)})", "", _IN_PATHS)
+    pattern, to = _translate(f"^(?:{'|'.join(patterns)})", "", _SAFE_PATH_CHARACTERS)
     return _check(PathRewrite(pattern=pattern, to=to))
 
 
@@ -55,15 +57,17 @@ def translate_pattern_redirect(options: Options, *, adds_tls: bool) -> PatternRe
     `adds_tls` says whether the route serves over HTTPS what the router served over HTTP.
     """
     regex, replacement = (options.get(f"redirectregex.{name}", "") for name in ("regex", "replacement"))
-    pattern, to = _translate(regex.replace("http:", "https?:") if adds_tls else regex, replacement, f"{_IN_PATHS}?#")
+    pattern, to = _translate(
+        regex.replace("http:", "https?:") if adds_tls else regex, replacement, f"{_SAFE_PATH_CHARACTERS}?#"
+    )
     status = 308 if is_true(options.get("redirectregex.permanent", "")) else 307
     return _check(PatternRedirect(pattern=pattern, to=to, status=status))
 
 
 def _translate(regex: str, replacement: str, safe: str) -> tuple[str, str]:
     """Return the pattern and the replacement, with named groups converted to numbered groups."""
-    if len(regex) > _LONGEST or len(replacement) > _LONGEST:
-        raise ValueError(f"expected a pattern and a replacement of at most {_LONGEST} characters")
+    if len(regex) > _MAX_PATTERN_LENGTH or len(replacement) > _MAX_PATTERN_LENGTH:
+        raise ValueError(f"expected a pattern and a replacement of at most {_MAX_PATTERN_LENGTH} characters")
     spend(values=10 * len(regex))
     regex = unescape_dollars(regex)
     names = [group["name"] for group in _GROUP.finditer(regex) if group["opening"]]
@@ -83,6 +87,6 @@ def _translate(regex: str, replacement: str, safe: str) -> tuple[str, str]:
 def _check(rule: _Rule) -> _Rule:
     for _, problem in rule.problems():
         raise ValueError(problem)
-    if len(rule.to) > _LONGEST:
-        raise ValueError(f"expected a replacement of at most {_LONGEST} characters")
+    if len(rule.to) > _MAX_PATTERN_LENGTH:
+        raise ValueError(f"expected a replacement of at most {_MAX_PATTERN_LENGTH} characters")
     return rule

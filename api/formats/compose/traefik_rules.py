@@ -30,7 +30,7 @@ _EVERYTHING: Match = (None, "", False)
 def read_rule(rule: str) -> list[tuple[str, str, bool]]:
     """Return the (domain, path, is_exact) triples that `rule` matches. Raises NotCarried if it is unsupported."""
     tokens = list(_tokenise(rule))
-    matches = _parse_either(tokens)
+    matches = _parse_or(tokens)
     if tokens or not matches:
         raise NotCarried(f"expected a rule such as Host(`shop.example.com`), got {rule!r}")
     found = []
@@ -44,7 +44,7 @@ def read_rule(rule: str) -> list[tuple[str, str, bool]]:
 def estimate_rule(rule: str) -> list[Match]:
     """Return the requests that `rule` matches, or a superset of them if the rule is not fully supported."""
     try:
-        matches = _parse_either(list(_tokenise(rule, is_strict=False)))
+        matches = _parse_or(list(_tokenise(rule, is_strict=False)))
     except NotCarried:
         return [_EVERYTHING]
     return matches or [_EVERYTHING]
@@ -82,34 +82,34 @@ def _tokenise(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match
                 raise NotCarried(f"{function}(…) in a rule is not supported")
 
 
-def _parse_either(tokens: list[str | list[Match]], depth: int = 0) -> list[Match]:
-    matches = _parse_both(tokens, depth)
+def _parse_or(tokens: list[str | list[Match]], depth: int = 0) -> list[Match]:
+    matches = _parse_and(tokens, depth)
     while tokens and tokens[0] == "||":
         tokens.pop(0)
-        matches = matches + _parse_both(tokens, depth)
+        matches = matches + _parse_and(tokens, depth)
     return matches
 
 
-def _parse_both(tokens: list[str | list[Match]], depth: int) -> list[Match]:
-    matches = _parse_one(tokens, depth)
+def _parse_and(tokens: list[str | list[Match]], depth: int) -> list[Match]:
+    matches = _parse_operand(tokens, depth)
     while tokens and tokens[0] == "&&":
         tokens.pop(0)
-        others = _parse_one(tokens, depth)
+        others = _parse_operand(tokens, depth)
         size = len(others) * _measure(matches) + len(matches) * _measure(others)
         spend(size=size, values=_VALUES_PER_MATCH * len(matches) * len(others))
-        matches = [both for one in matches for other in others if (both := _join_matches(one, other)) is not None]
+        matches = [both for one in matches for other in others if (both := _intersect_matches(one, other)) is not None]
     return matches
 
 
-def _parse_one(tokens: list[str | list[Match]], depth: int) -> list[Match]:
+def _parse_operand(tokens: list[str | list[Match]], depth: int) -> list[Match]:
     check_depth(depth)
     token = tokens.pop(0) if tokens else ""
     if isinstance(token, list):
         return token
     if token == "!":
-        _parse_one(tokens, depth + 1)
+        _parse_operand(tokens, depth + 1)
         return [_EVERYTHING]
-    matches = _parse_either(tokens, depth + 1) if token == "(" else []
+    matches = _parse_or(tokens, depth + 1) if token == "(" else []
     if token != "(" or not tokens or tokens.pop(0) != ")":
         raise NotCarried("the rule is not complete")
     return matches
@@ -119,7 +119,7 @@ def _measure(matches: list[Match]) -> int:
     return sum(len(domain or "") + len(path) for domain, path, _ in matches)
 
 
-def _join_matches(one: Match, other: Match) -> Match | None:
+def _intersect_matches(one: Match, other: Match) -> Match | None:
     """Return the intersection of two matches, or None if it is empty."""
     domain = one[0] or other[0]
     outer, inner = sorted((one[1:], other[1:]))

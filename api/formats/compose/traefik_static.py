@@ -30,7 +30,7 @@ _PUBLIC = re.compile(r"(web|http)[-_]?(s|secure|secured|insecure)?|(in)?secure")
 """Conventional names of public entry points, used when the compose file does not include Traefik itself."""
 _FILE = re.compile(r"(/etc/traefik|/root(/\.config)?)?/traefik\.(toml|ya?ml)")
 _FOLDERS = ("/etc", "/etc/traefik", "/root", "/root/.config")
-_UNDERSTOOD = re.compile(
+_SUPPORTED_OPTION = re.compile(
     r"(api|ping|log|accesslog|metrics|tracing|global|certificatesresolvers|serverstransport|core)(\..*)?"
     r"|experimental\.(local)?plugins\..*|providers\.providersthrottleduration"
     r"|providers\.(docker|swarm)(\.(exposedbydefault|endpoint|network|watch|swarmmode|allowemptyservices|defaultrule))?"
@@ -63,7 +63,7 @@ class EntryPoint(Struct, frozen=True, kw_only=True):
         return self.redirect_priority is not None and self.redirect_priority >= priority
 
 
-class Static(Struct, frozen=True):
+class StaticConfig(Struct, frozen=True):
     """Traefik's static configuration, as far as it affects routes.
 
     `entry_points` is keyed by lower-case name, and is None if the compose file has no Traefik service.
@@ -93,7 +93,7 @@ def is_traefik(service: ComposeService) -> bool:
     return runs_traefik(service.image or "", words)
 
 
-def read_static(service: ComposeService, contents: Mapping[str, ComposeContent]) -> Static:
+def read_static_config(service: ComposeService, contents: Mapping[str, ComposeContent]) -> StaticConfig:
     """Read the static configuration of Traefik.
 
     `contents` holds the project's configs and secrets. Raises ValueError if the configuration is not understood.
@@ -108,7 +108,7 @@ def read_static(service: ComposeService, contents: Mapping[str, ComposeContent])
     if options is None:
         options = flags or variables
     for name in options:
-        if not _UNDERSTOOD.fullmatch(name):
+        if not _SUPPORTED_OPTION.fullmatch(name):
             raise ValueError(f"its option `{name}` is not supported")
     names = {name.split(".")[1] for name in options if name.startswith("entrypoints.")}
     defaults = {name for name in names if options.get(f"entrypoints.{name}.asdefault", "no").lower() in TRUE}
@@ -119,7 +119,7 @@ def read_static(service: ComposeService, contents: Mapping[str, ComposeContent])
     exposes = all(value.lower() in TRUE for name, value in options.items() if name.endswith(".exposedbydefault"))
     if not entry_points:
         entry_points = dict.fromkeys(("http", "web"), EntryPoint(is_public=_is_public(":80", service)))
-    return Static(exposes, entry_points, any(name.endswith(".defaultrule") for name in options))
+    return StaticConfig(exposes, entry_points, any(name.endswith(".defaultrule") for name in options))
 
 
 def _read_entry_point(

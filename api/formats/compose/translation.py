@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine.wanted import MountPaths, Wanted
+from api.deploy_engine.wanted import DesiredObjects, MountPaths
 from api.formats.compose.aliases import add_aliases
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
-from api.formats.compose.schedules import check_level
+from api.formats.compose.schedules import check_schedule_feature_level
 from api.formats.compose.secret_fields import fill_secret_fields
 from api.formats.compose.traefik_service import runs_traefik
 from api.formats.compose.volume_names import apply_volume_names
@@ -21,7 +21,7 @@ from api.views.stack import (
     FOLDER_LABEL,
     LABEL,
 )
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import ROUTE_RULES
 from consensus.model.namespace import short
 from consensus.model.published_port import PublishedPort
@@ -30,7 +30,7 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys, list_labelled
 
 
-def _traefik(state: State, stack: str) -> str:
+def _find_cluster_traefik(state: State, stack: str) -> str:
     """Return the name of the app outside `stack` that runs Traefik on port 80 or 443, or "" if there is none."""
     for port in (80, 443):
         owner = state.find_publisher(PublishedPort(port, "tcp"))
@@ -42,12 +42,12 @@ def _traefik(state: State, stack: str) -> str:
 
 def translate_stack(
     state: State, compose: Mapping[str, Any], stack: str, *, secret_values: Mapping[str, str] = {}
-) -> Wanted:
+) -> DesiredObjects:
     """Translate a compose project into the stack's desired objects. Blocks. Raises InvalidRequest.
 
     `secret_values`, keyed by variable name, are substituted into the fields in which nodes do not expand references.
     """
-    proxy = _traefik(state, stack)
+    proxy = _find_cluster_traefik(state, stack)
     filled = fill_secret_fields(compose, secret_values, labels_make_routes=not proxy)
     wanted = filled.hide_values(_translate_filled(state, filled.document, stack, proxy))
     # A refusal would only say that the reference is not a valid number, port or name. Builds run later, but would fail.
@@ -56,7 +56,7 @@ def translate_stack(
     return wanted
 
 
-def _translate_filled(state: State, compose: Mapping[str, Any], stack: str, proxy: str) -> Wanted:
+def _translate_filled(state: State, compose: Mapping[str, Any], stack: str, proxy: str) -> DesiredObjects:
     try:
         project = msgspec.convert(compose, ComposeProject, strict=False)
     except msgspec.ValidationError as error:
@@ -65,14 +65,14 @@ def _translate_filled(state: State, compose: Mapping[str, Any], stack: str, prox
     wanted = translate_project(project, stack, proxy=proxy, has_route_rules=state.feature_level >= ROUTE_RULES)
     if (row := state.stack_states.get(stack)) is not None and row.adopted is not None:
         wanted = add_aliases(wanted, row.adopted.aliases)
-    notes += check_level(state, wanted.jobs)
+    notes += check_schedule_feature_level(state, wanted.jobs)
     inactive = {(kind, service.lower()) for kind in ("app", "job") for service in project.inactive}
     return replace(
         wanted, notes=(*wanted.notes, *notes), spared=wanted.spared | inactive, project=_map_mounts(project, wanted)
     )
 
 
-def _map_mounts(project: ComposeProject, wanted: Wanted) -> MountPaths:
+def _map_mounts(project: ComposeProject, wanted: DesiredObjects) -> MountPaths:
     sent = project.inactive_mounts
     paths = {name.lower(): frozenset(sent[name]) if name in sent else None for name in project.inactive}
     for spec in wanted.workloads:
@@ -82,7 +82,7 @@ def _map_mounts(project: ComposeProject, wanted: Wanted) -> MountPaths:
     return paths
 
 
-def list_present(state: State, stack: str) -> dict[str, set[str]]:
+def list_existing_objects(state: State, stack: str) -> dict[str, set[str]]:
     """Return the names of the stack's existing secrets, volumes and images, for `reading.read_project`."""
     volumes = list_keys(state, "volumes", stack)
     images = (state.cluster_images[key] for key in list_keys(state, "cluster_images", stack))
@@ -102,7 +102,7 @@ def _list_builds(state: State, stack: str) -> Iterator[str]:
     """
     for table in ("apps", "jobs"):
         for row in list_labelled(state, table, stack, LABEL, stack):
-            spec = find_coming_spec(state, row) if table == "apps" else row.spec
+            spec = find_target_spec(state, row) if table == "apps" else row.spec
             if (version := state.find_held_image(spec.pinned_image, stack)) is not None:
                 named = state.find_held_image(spec.image, stack)
                 is_named = named is not None and named.digest == version.digest

@@ -6,14 +6,14 @@ from collections.abc import Iterator
 
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.changes import Planned
+from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.losses import warn_of_unmounted_volumes
 from api.deploy_engine.rollback_settings import choose_settings, list_changed_variables, list_volume_mounts
 from api.deploy_engine.route_guards import name_route
 from api.deploy_engine.settings_store import load_deployed, load_version
 from api.dispatch.call import Call
 from api.formats.compose.deploying import StackAnswer
-from api.formats.compose.rollbacks import deploy_rollback, prepare_return
+from api.formats.compose.rollbacks import deploy_rollback, prepare_rollback_to_deploy
 from api.http.errors import Conflict
 from api.views.stack_history import describe_entry, describe_version
 from consensus.apply.manual_changes import list_changed_fields, map_manual_changes
@@ -29,7 +29,7 @@ from consensus.queries.stack_history import Entry, list_entries
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 
-_SETTLED = (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLING_BACK, StackDeployStatus.ROLLED_BACK)
+_SETTLED_STATUSES = (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLING_BACK, StackDeployStatus.ROLLED_BACK)
 """Statuses that leave the stack on one version. After any other deploy, it may run a mix of two versions."""
 
 
@@ -58,12 +58,12 @@ async def undo_change(
     state = call.state
     undone, target = _find_last_change(call, stack) if chosen is None else (None, chosen)
     today = load_deployed(call, stack)
-    rollback = await prepare_return(call, target, restores_added=chosen is None)
+    rollback = await prepare_rollback_to_deploy(call, target, restores_added=chosen is None)
     settings = rollback.settings.settings or today
     planned = rollback.plan.changes
     old = {each.name: each.before for each in planned if isinstance(each.before, WorkloadSpec)}
     new = {each.name: each.after for each in planned if isinstance(each.after, WorkloadSpec)}
-    warnings = [*warn_of_unmounted_volumes(state, stack, old, new), *_warn_of_builds(state, stack)]
+    warnings = [*warn_of_unmounted_volumes(state, stack, old, new), *_warn_about_running_builds(state, stack)]
     done = await deploy_rollback(call, rollback, timeout_s, dry_run=dry_run)
     if undone is None:
         undoes, skips = f"Returns to {_name_deploy(call, target)}.", []
@@ -82,7 +82,7 @@ async def undo_change(
     )
 
 
-def _warn_of_builds(state: State, stack: str) -> Iterator[str]:
+def _warn_about_running_builds(state: State, stack: str) -> Iterator[str]:
     pipeline = find_stack_pipeline(state, stack)
     for run in () if pipeline is None else list_newest_runs(state, pipeline):
         if not run.status.ended and run.reason != "rollback":
@@ -100,14 +100,19 @@ def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]
     history = [each for each in list_entries(call.state, stack) if each.position is not None]
     restores = [each for each in history if isinstance(each.row, Restore) and each.row.is_swapped]
     undone: StackDeploy | None = None
-    target = _find_version(rows, current.number)
-    if rows and rows[-1].status not in _SETTLED:
+    target = _find_successful_deploy(rows, current.number)
+    if rows and rows[-1].status not in _SETTLED_STATUSES:
         undone = rows[-1]
-    while target is not None and (undone is None or (undone.status in _SETTLED and _is_kept(call, target, undone))):
+    while target is not None and (
+        undone is None or (undone.status in _SETTLED_STATUSES and _survives_rollback(call, target, undone))
+    ):
         if restores and (restores[-1].position or ()) > (target.number, 0):
             undone = None
             break
-        undone, target = target, _find_version(rows, target.number - 1 if target.replaces is None else target.replaces)
+        undone, target = (
+            target,
+            _find_successful_deploy(rows, target.number - 1 if target.replaces is None else target.replaces),
+        )
     if restores and (undone is None or (restores[-1].position or ()) > (undone.number, 0)):
         raise Conflict(
             f"the last change of stack {stack!r} is the restore {restores[-1].number}. `hivemind backup undo {stack}`"
@@ -126,7 +131,7 @@ def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]
     return undone, target
 
 
-def _find_version(rows: list[StackDeploy], number: int) -> StackDeploy | None:
+def _find_successful_deploy(rows: list[StackDeploy], number: int) -> StackDeploy | None:
     """Return the newest successful deploy whose number is at most `number`."""
     good = (row for row in reversed(rows) if row.status is StackDeployStatus.SUCCEEDED or row.replaces is not None)
     return next((row for row in good if row.number <= number), None)
@@ -152,7 +157,7 @@ def _explain_saved_build(call: Call, newest: StackDeploy) -> str:
     return f"{reason}; `hivemind set` and `unset` revert it" if names else ""
 
 
-def _is_kept(call: Call, before: StackDeploy, row: StackDeploy) -> bool:
+def _survives_rollback(call: Call, before: StackDeploy, row: StackDeploy) -> bool:
     """Return whether the deploy `row` changed only things that a rollback to `before` would keep."""
     old, new = before.objects.rendering, row.objects.rendering
     if old is not None and new is not None:
@@ -183,7 +188,7 @@ def _name_deploy(call: Call, row: StackDeploy) -> str:
 
 
 def _describe_changes(
-    state: State, target: StackDeploy, planned: list[Planned], today: StackSettings, settings: StackSettings
+    state: State, target: StackDeploy, planned: list[PlannedChange], today: StackSettings, settings: StackSettings
 ) -> Iterator[str]:
     stack, current = target.stack, find_current_deploy(state, target.stack)
     if target.source.commit and (current is None or current.source.commit != target.source.commit):
@@ -200,7 +205,7 @@ def _describe_changes(
         yield f"{each.verb} {each.name}{': ' * bool(fields)}{', '.join(fields)}{remark}"
 
 
-def _list_fields(state: State, planned: Planned) -> list[str]:
+def _list_fields(state: State, planned: PlannedChange) -> list[str]:
     before, after = planned.before, planned.after
     if not (isinstance(before, WorkloadSpec) and isinstance(after, WorkloadSpec)):
         return []

@@ -10,7 +10,7 @@ from typing import Any
 
 from api.formats.compose.traefik_service import runs_traefik
 
-_OF_TRAEFIK = ("command", "entrypoint", "volumes", "configs", "secrets", "network_mode")
+_TRAEFIK_KEYS = ("command", "entrypoint", "volumes", "configs", "secrets", "network_mode")
 
 
 def list_written_paths(service: Mapping[str, Any]) -> list[str]:
@@ -18,7 +18,7 @@ def list_written_paths(service: Mapping[str, Any]) -> list[str]:
     return [each["target"] for each in service.get("volumes") or () if "target" in each and not each.get("read_only")]
 
 
-def outline_services(services: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
+def summarise_services(services: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
     """Return the value of `ComposeProject.unselected` for `services`.
 
     It contains no environment variables other than Traefik's.
@@ -36,7 +36,7 @@ def outline_services(services: Mapping[str, Mapping[str, Any]]) -> dict[str, dic
         words = (*(service.get("entrypoint") or ()), *(service.get("command") or ()), *environment)
         if runs_traefik(outline["image"], words):
             variables = {key: value for key, value in environment.items() if key.upper().startswith("TRAEFIK_")}
-            outlines[name] = outline | {key: service[key] for key in _OF_TRAEFIK if key in service}
+            outlines[name] = outline | {key: service[key] for key in _TRAEFIK_KEYS if key in service}
             outlines[name]["environment"] = variables
         elif labels:
             outlines[name] = outline

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from consensus.model.expansion import check_depth, spend
 
-ANY_REST = "\0"
+ANY_SUFFIX = "\0"
 """A wildcard character that stands for any suffix when it ends a URL."""
 _TOKEN = re.compile(
     r"\(\?:|[()|^$?]|(?P<atom>\[\^?(?:[^]\[\\]|\\[\Wdw])+\]|\\[\Wdw]|[^\\\[*+{])(?P<run>[*+])?",
@@ -24,11 +24,11 @@ _TOKEN = re.compile(
 _RANGE = re.compile(r"(\\.|.)(?:-([^\\]))?", re.DOTALL)
 _CLASSES = {r"\d": [("0", "9")], r"\w": [("0", "9"), ("A", "Z"), ("a", "z"), ("_", "_")]}
 _REFERENCE = re.compile(r"\$(?:\{(\w+)\}|(\w+))", re.ASCII)
-_LONGEST, _MOST_BRANCHES, _MOST_STEPS = 300, 32, 20_000
+_MAX_PATTERN_LENGTH, _MAX_BRANCHES, _MAX_STEPS = 300, 32, 20_000
 
 
 class Unreadable(ValueError):
-    """The pattern uses unsupported syntax, or its result depends on the suffix that `ANY_REST` stands for."""
+    """The pattern uses unsupported syntax, or its result depends on the suffix that `ANY_SUFFIX` stands for."""
 
 
 class _Item(Struct, frozen=True):
@@ -59,7 +59,7 @@ class UrlPattern:
     """A regex, parsed into a list of alternatives. All methods may raise Unreadable."""
 
     def __init__(self, text: str) -> None:
-        self._tokens = list(_TOKEN.finditer(text[:_LONGEST]))
+        self._tokens = list(_TOKEN.finditer(text[:_MAX_PATTERN_LENGTH]))
         if not text or sum(len(token[0]) for token in self._tokens) != len(text):
             raise Unreadable("its pattern is not understood")
         self._groups = self._steps = 0
@@ -72,13 +72,13 @@ class UrlPattern:
         """Return `url` with the first match replaced as in Go, or None if the pattern does not match."""
         self._steps = 0
         try:
-            for start in range(len(url.removesuffix(ANY_REST))):
+            for start in range(len(url.removesuffix(ANY_SUFFIX))):
                 for branch in self._branches:
                     if (found := self._match(branch, url, start, ())) is not None:
                         return url[:start] + _expand(replacement, url, start, *found) + url[found[0] :]
         finally:
             spend(values=self._steps // 100)
-        if url.endswith(ANY_REST) and not all(map(_is_for_the_start, self._branches)):
+        if url.endswith(ANY_SUFFIX) and not all(map(_matches_only_at_start, self._branches)):
             raise Unreadable("its pattern depends on the path")
         return None
 
@@ -90,9 +90,9 @@ class UrlPattern:
         for branch in self._branches:
             items = [item for item in branch if item.kind not in "^()"]
             is_whole = bool(items) and items[-1].kind == "$"
-            text = "".join(map(_spell, items[: len(items) - is_whole]))
+            text = "".join(map(_get_literal, items[: len(items) - is_whole]))
             _, slash, path = (text.partition("://")[2] or text).partition("/")
-            if ANY_REST in path or not (slash or is_whole) or (not slash and any(each.is_dot for each in items[-2:])):
+            if ANY_SUFFIX in path or not (slash or is_whole) or (not slash and any(each.is_dot for each in items[-2:])):
                 raise Unreadable("its pattern depends on the path")
             paths += [(f"/{path}", is_whole)] if slash else []
         return list(dict.fromkeys(paths))
@@ -112,7 +112,7 @@ class UrlPattern:
                 self._tokens.pop(0)
                 options.append(())
             branches = [branch + option for branch in branches for option in options]
-            if len(done) + len(branches) > _MOST_BRANCHES:
+            if len(done) + len(branches) > _MAX_BRANCHES:
                 raise Unreadable("its pattern has too many alternatives")
         return done + branches
 
@@ -136,7 +136,7 @@ class UrlPattern:
         """Match `items` at position `at`, and return the match's end and the group boundaries, or None."""
         for i, item in enumerate(items):
             self._steps += 1
-            if self._steps > _MOST_STEPS:
+            if self._steps > _MAX_STEPS:
                 raise Unreadable("its pattern is too complex")
             if item.kind in "()":
                 marks += ((item.number, at),)
@@ -145,7 +145,7 @@ class UrlPattern:
                     return None
             elif item.kind == "run":
                 return self._match_run(item, items[i + 1 :], url, at, marks)
-            elif url[at:] == ANY_REST:
+            elif url[at:] == ANY_SUFFIX:
                 # `/(.+)` is treated as `/(.*)`.
                 if not (item.is_dot and items[i + 1 : i + 2] and items[i + 1].kind == "run" and items[i + 1].is_dot):
                     raise Unreadable("its pattern depends on the path")
@@ -162,10 +162,10 @@ class UrlPattern:
         self, run: _Item, rest: Sequence[_Item], url: str, at: int, marks: _Marks
     ) -> tuple[int, _Marks] | None:
         end = at
-        while end < len(url) and run.accepts(url[end]) and url[end] != ANY_REST:
+        while end < len(url) and run.accepts(url[end]) and url[end] != ANY_SUFFIX:
             end += 1
         self._steps += end - at
-        if url[end:] == ANY_REST:
+        if url[end:] == ANY_SUFFIX:
             if not run.is_dot or any(item.kind not in "()$" for item in rest):
                 raise Unreadable("its pattern depends on the path")
             end += 1
@@ -186,21 +186,21 @@ def _list_ranges(text: str) -> Iterator[tuple[str, str]]:
         yield from _CLASSES.get(low, [(low[-1], high or low[-1])])
 
 
-def _spell(item: _Item) -> str:
-    """Return the literal character that `item` matches, or `ANY_REST` if it matches several.
+def _get_literal(item: _Item) -> str:
+    """Return the literal character that `item` matches, or `ANY_SUFFIX` if it matches several.
 
     A dot counts as literal, because authors rarely escape dots.
     """
     if item.kind == "one" and item.is_dot:
         return "."
     is_single = item.kind == "one" and not item.is_negated and len({end for pair in item.ranges for end in pair}) == 1
-    return item.ranges[0][0] if is_single else ANY_REST
+    return item.ranges[0][0] if is_single else ANY_SUFFIX
 
 
-def _is_for_the_start(branch: _Branch) -> bool:
+def _matches_only_at_start(branch: _Branch) -> bool:
     """Return whether the branch is anchored or begins with a scheme, and so is not meant to match within a path."""
     items = [item for item in branch if item.kind not in "()"]
-    return bool(items) and (items[0].kind == "^" or "".join(map(_spell, items[:4])) == "http")
+    return bool(items) and (items[0].kind == "^" or "".join(map(_get_literal, items[:4])) == "http")
 
 
 def _expand(replacement: str, url: str, start: int, end: int, marks: _Marks) -> str:

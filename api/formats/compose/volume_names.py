@@ -35,7 +35,7 @@ def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tup
     for key, declared in named.items():
         name, own = str(declared.name), key.lower()
         if name not in labelled:
-            found = _find_known(state, stack, name, own)
+            found = _find_existing_volume(state, stack, name, own)
             renamed = _list_renamed(state, project, stack, key) if own_volumes[key].name else iter(())
             if found is None and (found := next(renamed, None)):
                 text = f"is volume {found}, which its services have mounted there until now"
@@ -68,7 +68,7 @@ def _find_volume(state: State, stack: str, name: str) -> Volume | None:
     return state.volumes.get(find_key(map_namespaces(state, "volumes"), stack, name) or "")
 
 
-def _find_known(state: State, stack: str, name: str, key: str) -> str | None:
+def _find_existing_volume(state: State, stack: str, name: str, key: str) -> str | None:
     """Return the volume labelled with `name`, or else an unlabelled volume that matches `key` or `name`.
 
     A cloned volume inherits its original's label, which is ignored.

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from api.deploy_engine.notes import Note
 from api.deploy_engine.volume_policies import read_request
 from api.formats.compose.model import ComposeProject
-from api.formats.compose.routes import EXTENSION, restore_types
+from api.formats.compose.routes import EXTENSION, coerce_scalars
 from consensus.model.app_spec import AppSpec
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
@@ -54,4 +54,4 @@ def read_volume_policies(
 
 
 def _read(fields: Mapping[str, object], place: str, notes: list[Note]) -> PolicyRequest | None:
-    return read_request(restore_types(fields, inspect.type_info(PolicyRequest)), place, notes)
+    return read_request(coerce_scalars(fields, inspect.type_info(PolicyRequest)), place, notes)

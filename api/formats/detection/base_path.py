@@ -8,7 +8,7 @@ import shlex
 from msgspec import Struct
 
 from api.formats.detection.node_install import Package
-from api.formats.detection.recipe import Inputs
+from api.formats.detection.recipe import DetectionInputs
 
 _BASE = re.compile(r"""\bbase\s{0,20}:\s{0,20}["'`]([^"'`\n]{0,200})["'`]""")
 _GITHUB_PAGES = re.compile(r"https?://[\w-]+\.github\.io(/.*)", re.IGNORECASE)
@@ -28,7 +28,7 @@ class BasePath(Struct, frozen=True, kw_only=True):
         return " ".join(filter(None, (self.assignment, manager, "run", script, separator, self.flags)))
 
 
-def plan_base_path(builder: str, configuration: str, package: Package, inputs: Inputs) -> BasePath:
+def plan_base_path(builder: str, configuration: str, package: Package, inputs: DetectionInputs) -> BasePath:
     """Override a base that is evidently for GitHub Pages, and warn of any other, which may be for a CDN or a route."""
     homepage, script = str(package.homepage or ""), package.get_script("build")
     if builder == "react-scripts":

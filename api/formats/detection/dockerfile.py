@@ -9,7 +9,7 @@ from itertools import islice
 from api.formats.compose.web_ports import HTTP_PORTS
 from api.formats.detection.folder import Folder
 from api.formats.detection.procfile import WEB, has_only_workers
-from api.formats.detection.recipe import Inputs, Recipe, find_port_flag, join_names, parse_port
+from api.formats.detection.recipe import DetectionInputs, Recipe, find_port_flag, join_names, parse_port
 from runtime.builds.base_images import expand_variables, list_instructions
 
 NAMES = ("Dockerfile", "dockerfile", "Containerfile")
@@ -24,7 +24,7 @@ _SECRET_ID = re.compile(r"[=,]id=(\w+)")
 _SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|\Z)|(?:^|/)php:\S*apache")
 
 
-def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:
+def describe_dockerfile(folder: Folder, name: str, inputs: DetectionInputs) -> Recipe:
     """Return a build recipe with the port and arguments of the existing Dockerfile `name`. Raises DetectionError."""
     instructions = list(list_instructions(folder.read_source(name)))
     base, final = _trace_last_stage(instructions)
@@ -58,11 +58,11 @@ def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:
         starts_web=starts_web,
         secrets=tuple(name for name in inputs.secrets if name in mounted),
         start_command=None if starts_web else inputs.processes.get(WEB),
-        warnings=(*([] if port else [warning]), *_warn_of_entrypoint(folder, final, inputs)),
+        warnings=(*([] if port else [warning]), *_warn_about_entrypoint(folder, final, inputs)),
     )
 
 
-def _warn_of_entrypoint(folder: Folder, instructions: list[tuple[str, str]], inputs: Inputs) -> list[str]:
+def _warn_about_entrypoint(folder: Folder, instructions: list[tuple[str, str]], inputs: DetectionInputs) -> list[str]:
     """Return a warning unless the image's ENTRYPOINT evidently runs the commands of the Procfile.
 
     The entrypoint is not replaced, because that would skip its setup, such as switching to another user.

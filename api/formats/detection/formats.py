@@ -17,7 +17,7 @@ Format = Literal["compose", "helm", "kubernetes", "dockerfile"]
 _SERVICES = re.compile(rb"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
 _KIND = re.compile(r"""(?:^|[{,]\s*)["']?kind["']?\s*:""", re.MULTILINE)
 _PACKAGE_FILES = frozenset({"package.json", "package-lock.json", "pnpm-lock.yaml", "composer.json"})
-_OF_OTHER_FORMATS = re.compile(r"((docker-)?compose(\..+)?|Chart|values)\.ya?ml")
+_OTHER_FORMAT_FILE_NAME = re.compile(r"((docker-)?compose(\..+)?|Chart|values)\.ya?ml")
 
 
 def detect_format(folder: Folder, files: Sequence[Path] = ()) -> Format:
@@ -59,7 +59,7 @@ def find_entry_file(folder: Folder, kind: Format, files: Sequence[Path] = ()) ->
             found = find_files_in(folder.path)
             return found[0].name if found else "COMPOSE_FILE" if "COMPOSE_FILE" in _read_env(folder) else ""
         case _:
-            return next((path.name for path in list_manifests(folder) if _has_objects(folder, path)), "")
+            return next((path.name for path in list_manifests(folder) if _has_kubernetes_objects(folder, path)), "")
 
 
 def list_manifests(folder: Folder) -> list[Path]:
@@ -69,11 +69,11 @@ def list_manifests(folder: Folder) -> list[Path]:
 
 
 def _is_of_other_format(folder: Folder, path: Path) -> bool:
-    has_other_name = path.name in _PACKAGE_FILES or _OF_OTHER_FORMATS.fullmatch(path.name) is not None
-    return has_other_name and not _has_objects(folder, path)
+    has_other_name = path.name in _PACKAGE_FILES or _OTHER_FORMAT_FILE_NAME.fullmatch(path.name) is not None
+    return has_other_name and not _has_kubernetes_objects(folder, path)
 
 
-def _has_objects(folder: Folder, path: Path) -> bool:
+def _has_kubernetes_objects(folder: Folder, path: Path) -> bool:
     if path.is_dir():
         return True
     # No manifest may be that large, so it is the application's data.

@@ -10,14 +10,14 @@ import yaml
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.compose.loader.built_images import MARKER, PUBLIC_PREFIXES, record_build_settings
+from api.formats.compose.loader.built_images import GENERATED_MARKER, PUBLIC_PREFIXES, record_build_settings
 from api.formats.compose.loader.loading import FILE_NAMES
 from api.formats.detection import dockerfile, python_install, static
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.node import describe_node
 from api.formats.detection.procfile import RELEASE, WEB, read_procfile
 from api.formats.detection.python import describe_python
-from api.formats.detection.recipe import Inputs, Recipe, join_names, make_command, parse_port
+from api.formats.detection.recipe import DetectionInputs, Recipe, join_names, make_command, parse_port
 from consensus.model.build_settings import BuildSettings
 from consensus.model.database_variables import FALLBACK_PREFIX, omit_database_variables
 from consensus.model.secret_references import REFERENCE
@@ -44,7 +44,7 @@ _OTHER_LANGUAGES = {
 
 Serving such a folder as a static site would publish its source code.
 """
-_LATER_LANGUAGES = {
+_WEAK_LANGUAGE_HINTS = {
     "hugo.yaml": "Hugo",
     "hugo.json": "Hugo",
     "archetypes": "Hugo",
@@ -52,7 +52,7 @@ _LATER_LANGUAGES = {
     "config.ru": "Ruby",
 }
 """Weaker hints of a language, used only to improve the error for a folder that cannot be built."""
-_OTHER_COMMAND = re.compile(
+_OTHER_LANGUAGE_COMMAND = re.compile(
     r"(?:\w+=\S*\s+)*(?:\./)?(?:bundle|bin/|vendor/|php|java|mix|heroku-php|target/"
     r"|(?:ruby|rails|rake|rackup|puma|unicorn|go|hugo|jekyll|cargo|dotnet|deno|mvnw?|gradlew?)(?:\s|\Z))"
 )
@@ -63,7 +63,7 @@ _DEVELOPMENT_MODE = re.compile(
 _MAX_NAMED_VARIABLES = 100
 
 
-class Generated(Struct, frozen=True, kw_only=True):
+class GeneratedProject(Struct, frozen=True, kw_only=True):
     """The compose file generated for an application, with the build recipe that it uses.
 
     Attributes:
@@ -101,7 +101,7 @@ def generate_project(
     settings: StackBuild = StackBuild(),  # noqa: B008
     secrets: Collection[str] = (),
     stack: str = "",
-) -> Generated:
+) -> GeneratedProject:
     """Detect how to build the application in `folder`, and generate its compose file.
 
     Raises DetectionError and OSError.
@@ -121,7 +121,7 @@ def generate_project(
     public = {name for name in variables if name.startswith(PUBLIC_PREFIXES)}
     usable = {name for name in {*stack_variables, *public} - secret if VARIABLE_NAME.fullmatch(name)}
     processes = {} if settings.is_static and not _find_dockerfile(folder, settings) else read_procfile(folder)
-    inputs = Inputs(
+    inputs = DetectionInputs(
         images=images,
         processes=processes | ({} if settings.start_command is None else {WEB: settings.start_command}),
         arguments=usable - NOT_FOR_BUILDS - {*secrets, SECRETS_ARGUMENT},
@@ -139,7 +139,7 @@ def generate_project(
         f"{name} is secret, so the build does not get it; {remedy}, with `{name_env_command(stack)} {name}`"
         for name in sorted(secret.intersection(wanted).difference(secrets))
     ]
-    warnings += _warn_of_unused_settings(folder, recipe, inputs)
+    warnings += _warn_about_unused_settings(folder, recipe, inputs)
     of_file = {name for name, text in other_variables.items() if not REFERENCE.search(text)}
     if recipe.build_command and (lacking := sorted(of_file - {*stack_variables, *public, *secrets, *NOT_FOR_BUILDS})):
         warnings.append(
@@ -180,9 +180,9 @@ def generate_project(
     text = yaml.dump(document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=10_000)
     known = {*stack_variables, *urls, *(name for name, value in variables.items() if REFERENCE.search(value))}
     has_steps = recipe.method == "dockerfile" or recipe.install_command is not None
-    return Generated(
+    return GeneratedProject(
         recipe=recipe,
-        compose=f"{MARKER}: {recipe.summary}\n{record_build_settings(settings)}{text}",
+        compose=f"{GENERATED_MARKER}: {recipe.summary}\n{record_build_settings(settings)}{text}",
         services=list(services),
         port=port if WEB in services else None,
         warnings=[*recipe.warnings, *warnings],
@@ -200,7 +200,7 @@ def name_env_command(stack: str) -> str:
     return f"hivemind env set -n {stack} --build" if stack else "hivemind env set --build"
 
 
-def _warn_of_unused_settings(folder: Folder, recipe: Recipe, inputs: Inputs) -> list[str]:
+def _warn_about_unused_settings(folder: Folder, recipe: Recipe, inputs: DetectionInputs) -> list[str]:
     build, warnings = inputs.build, []
     is_used = {
         "install_command": recipe.install_command is not None,
@@ -229,7 +229,7 @@ def _find_dockerfile(folder: Folder, settings: StackBuild) -> str:
     return folder.find(*dockerfile.NAMES) if settings.build_method in (None, "dockerfile") else ""
 
 
-def _follow_settings(folder: Folder, inputs: Inputs) -> Recipe:
+def _choose_recipe_from_settings(folder: Folder, inputs: DetectionInputs) -> Recipe:
     """Return the build recipe when the settings specify a method or an output folder. Raises DetectionError."""
     build = inputs.build
     if build.build_method == "dockerfile":
@@ -247,12 +247,12 @@ def _follow_settings(folder: Folder, inputs: Inputs) -> Recipe:
     return describe_node(folder, inputs)
 
 
-def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
+def _choose_recipe(folder: Folder, inputs: DetectionInputs) -> Recipe:
     build = inputs.build
     if name := _find_dockerfile(folder, build):
         return dockerfile.describe_dockerfile(folder, name, inputs)
     if build.build_method is not None or build.is_static:
-        return _follow_settings(folder, inputs)
+        return _choose_recipe_from_settings(folder, inputs)
     names = folder.list_names()
     foreign = [(name, language) for end, language in _OTHER_LANGUAGES.items() for name in names if name.endswith(end)]
     has_package, commands = folder.has("package.json"), "\n".join(inputs.processes.values())
@@ -270,12 +270,12 @@ def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
             errors.append(error)
             continue
         # In a project of another language, package.json only builds the assets.
-        is_other_command = bool(foreign) and _OTHER_COMMAND.match(inputs.processes.get(WEB, ""))
+        is_other_command = bool(foreign) and _OTHER_LANGUAGE_COMMAND.match(inputs.processes.get(WEB, ""))
         if not (is_other_command or (recipe.method == "static" and (foreign or errors))):
             return recipe
     root = static.find_root(folder) or ("." if static.is_collection_of_pages(folder) else "")
     if not (foreign or errors or root):
-        foreign = [(name, language) for name, language in _LATER_LANGUAGES.items() if name in names]
+        foreign = [(name, language) for name, language in _WEAK_LANGUAGE_HINTS.items() if name in names]
     if foreign:
         name, language = foreign[0]
         raise DetectionError(
@@ -294,12 +294,12 @@ def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
         return describe_node(folder, inputs)
     if root:
         recipe = static.describe_site(folder, root, inputs)
-        return replace(recipe, warnings=(*_warn_of_neighbours(folder, root), *recipe.warnings))
+        return replace(recipe, warnings=(*_warn_about_other_projects(folder, root), *recipe.warnings))
     advice = f"or choose a build with {inputs.advise('--build-method METHOD')}"
     raise DetectionError(f"{_describe_unknown(folder, names)}, {advice}")
 
 
-def _warn_of_neighbours(folder: Folder, root: str) -> list[str]:
+def _warn_about_other_projects(folder: Folder, root: str) -> list[str]:
     """Warn if the static site in `root` may only be the documentation of other projects in the folder."""
     manifests = ("package.json", *dockerfile.NAMES, *FILE_NAMES, *_PYTHON_PROJECTS, *_OTHER_LANGUAGES)
     found = (name.partition("/") for name in folder.walk(2) if name.endswith(manifests))

@@ -23,7 +23,7 @@ from api.formats.detection.description import InspectionRequest, ProjectDescript
 from api.formats.detection.folder import DetectionError, Folder, open_checkout
 from api.formats.detection.formats import detect_format
 from api.formats.detection.generation import describe_env_file, generate_project, list_project_folders
-from api.formats.detection.recipe import IGNORED
+from api.formats.detection.recipe import DEFAULT_DOCKERIGNORE
 
 _EXAMPLES = (".env.example", ".env.sample", ".env.template", ".env.dist", "example.env", "env.example")
 _EXAMPLE_NAME = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)[ \t]*=", re.MULTILINE)
@@ -67,7 +67,9 @@ def _describe(folder: Folder, kind: str, request: InspectionRequest) -> ProjectD
         method=recipe.method,
         summary=recipe.summary,
         dockerfile=recipe.dockerfile,
-        dockerignore=f"{folder.read_source('.dockerignore')}\n{IGNORED}".lstrip() if recipe.dockerfile else "",
+        dockerignore=f"{folder.read_source('.dockerignore')}\n{DEFAULT_DOCKERIGNORE}".lstrip()
+        if recipe.dockerfile
+        else "",
         services=generated.services,
         web_ports=[] if generated.port is None else [WebPort("web", generated.port)],
         missing_variables=_list_missing(

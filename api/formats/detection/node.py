@@ -15,12 +15,12 @@ from api.formats.detection.base_path import BasePath, plan_base_path
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.node_install import Package, plan_installation, read_members
 from api.formats.detection.node_port import find_fixed_port
-from api.formats.detection.procfile import WEB, has_only_workers, warn_of_missing_web
+from api.formats.detection.procfile import WEB, has_only_workers, warn_about_missing_web
 from api.formats.detection.recipe import (
-    Inputs,
+    DetectionInputs,
     Recipe,
+    assemble_dockerfile,
     find_port_flag,
-    finish,
     is_plain_path,
     join_names,
     make_command,
@@ -85,16 +85,16 @@ _STARTS_SVELTEKIT = re.compile(r"\bnode (?:\./)?build(?:/(?:index(?:\.js)?)?)?\Z
 _OUTPUT_ABOVE = re.compile(r"\.\.\W{1,6}(?:dist|build|out|_site|public)\b")
 
 
-def describe_node(folder: Folder, inputs: Inputs) -> Recipe:
+def describe_node(folder: Folder, inputs: DetectionInputs) -> Recipe:
     """Return the build recipe for a Node project. Raises DetectionError if there is nothing to start or build."""
     package, build = folder.read_json("package.json", Package), inputs.build
-    start = "" if build.is_static else inputs.processes.get(WEB) or _find_start(folder, package, inputs)
+    start = "" if build.is_static else inputs.processes.get(WEB) or _find_start_command(folder, package, inputs)
     port = None
     if not (start or build.is_static or has_only_workers(inputs.processes)):
         start, port = _find_member_start(folder, package, inputs)
     if start or has_only_workers(inputs.processes):
         recipe = _describe_server(folder, package, inputs, "" if has_only_workers(inputs.processes) else start, port)
-        return replace(recipe, warnings=(*recipe.warnings, *warn_of_missing_web(inputs.processes, start)))
+        return replace(recipe, warnings=(*recipe.warnings, *warn_about_missing_web(inputs.processes, start)))
     may_be_static = build.is_static or build.build_method is None
     has_build = package.get_script("build") if build.build_command is None else build.build_command.strip()
     if may_be_static and has_build:
@@ -109,11 +109,11 @@ def describe_node(folder: Folder, inputs: Inputs) -> Recipe:
             f"{found} nothing to start{' or build' * may_be_static}: for a server, add a `start` script, or run"
             f" {inputs.advise('--start-command COMMAND')}; for a static site, give --build-command and --output-folder"
         )
-    warnings = [] if build.is_static else _warn_of_server(folder, package, inputs)
+    warnings = [] if build.is_static else _warn_about_unstarted_server(folder, package, inputs)
     return replace(recipe, warnings=(*warnings, *recipe.warnings))
 
 
-def _warn_of_server(folder: Folder, package: Package, inputs: Inputs) -> list[str]:
+def _warn_about_unstarted_server(folder: Folder, package: Package, inputs: DetectionInputs) -> list[str]:
     """Return a warning if a project that is deployed as a static site seems to have a server."""
     scripts = (name for name in folder.walk(3) if name.endswith((".js", ".mjs", ".cjs", ".ts", ".mts")))
     names = [name for name in islice(scripts, _MAX_FILES) if is_node_server(folder.read_source(name))]
@@ -122,7 +122,7 @@ def _warn_of_server(folder: Folder, package: Package, inputs: Inputs) -> list[st
     return [f"found a server ({found}), but nothing starts it, so only static files are served; {advice}"] * bool(found)
 
 
-def _find_start(folder: Folder, package: Package, inputs: Inputs) -> str:
+def _find_start_command(folder: Folder, package: Package, inputs: DetectionInputs) -> str:
     """Return the command of the production server; "" if the project has none."""
     libraries, script = package.libraries, package.get_script("start")
     if "next" in libraries:
@@ -167,7 +167,7 @@ def _list_configurations(*tools: str) -> list[str]:
 def _describe_builder(
     folder: Folder,
     package: Package,
-    inputs: Inputs,
+    inputs: DetectionInputs,
     commands: list[str],
     *,
     stage: str = "",
@@ -202,7 +202,7 @@ def _describe_builder(
     )
 
 
-def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: str, port: int | None) -> Recipe:
+def _describe_server(folder: Folder, package: Package, inputs: DetectionInputs, start: str, port: int | None) -> Recipe:
     """`port` is the fixed port of a workspace's package, if `start` runs one."""
     script = _resolve_start(package, start)
     adapters = sveltekit.list_replaced_adapters(package) if _STARTS_SVELTEKIT.search(script) else []
@@ -212,7 +212,7 @@ def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: st
     port = port or _find_port(folder, script) or _PORT
     # Node exits if the --env-file is missing. The container already has the variables.
     lines = [builder.dockerfile, *["RUN touch .env"] * ("--env-file" in script), "ENV HOST=0.0.0.0"]
-    dockerfile = finish(builder.summary, lines, port, make_command(start) if start else None)
+    dockerfile = assemble_dockerfile(builder.summary, lines, port, make_command(start) if start else None)
     watcher = (
         f"`{script[:80]}` looks like a tool for development, which may serve all of the project's files; for a static"
         f" site, run {inputs.advise('--build-method static')}, and for a server, give --start-command"
@@ -257,7 +257,7 @@ def _builds_only_members(folder: Folder, package: Package, members: Mapping[str,
     return not (has_page or members.keys() & _OUTPUTS.split() or any(map(_OUTPUT_ABOVE.search, texts)))
 
 
-def _find_member_start(folder: Folder, package: Package, inputs: Inputs) -> tuple[str, int | None]:
+def _find_member_start(folder: Folder, package: Package, inputs: DetectionInputs) -> tuple[str, int | None]:
     """Return the command and the fixed port of a workspace's only application; "" unless it has exactly one server."""
 
     def is_application(place: str, member: Package) -> bool:
@@ -275,14 +275,14 @@ def _find_member_start(folder: Folder, package: Package, inputs: Inputs) -> tupl
     # Adapters are replaced only in the root.
     if not member.get_script("start") or sveltekit.list_replaced_adapters(member):
         return "", None
-    start = _find_start(own, member, inputs)
+    start = _find_start_command(own, member, inputs)
     if not start or _WATCHER.search(script := _resolve_start(member, start)):
         return "", None
     command = f"cd {shlex.quote(places[0])} && export PATH=$PWD/node_modules/.bin:$PATH && {make_command(start)[-1]}"
     return command, _find_port(own, script)
 
 
-def _check_workspace(folder: Folder, package: Package, inputs: Inputs) -> list[str]:
+def _check_workspace(folder: Folder, package: Package, inputs: DetectionInputs) -> list[str]:
     """Raise DetectionError if a workspace's build produces no site in its root, or warn if that is uncertain."""
     members = _read_members(folder, package)
     servers = [place for place, each in members.items() if each.get_script("start")]
@@ -295,7 +295,7 @@ def _check_workspace(folder: Folder, package: Package, inputs: Inputs) -> list[s
     return [problem] if servers else []
 
 
-def _describe_built_site(folder: Folder, package: Package, inputs: Inputs) -> Recipe:
+def _describe_built_site(folder: Folder, package: Package, inputs: DetectionInputs) -> Recipe:
     is_guessed = inputs.build.output_folder is None and inputs.build.build_command is None
     warnings = _check_workspace(folder, package, inputs) if is_guessed else []
     builder = next(filter(package.libraries.__contains__, _SITE_BUILDERS), "")

@@ -12,14 +12,14 @@ from msgspec import Struct
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.recipe import (
     COPY_ALL,
-    Inputs,
+    DetectionInputs,
     choose_image,
     copy_files,
     is_plain_path,
     read_version_file,
     switch_user,
 )
-from api.formats.detection.steps import SOURCES_WARNING, install_system_packages, reads_only, run_step
+from api.formats.detection.steps import SOURCES_WARNING, install_system_packages, needs_only_copied_files, run_step
 from api.formats.detection.workspaces import find_members, get_patterns, list_patterns
 
 _MAJORS = (24, 22, 20, 18, 16, 26, 25, 23, 21, 19, 17, 14)
@@ -91,7 +91,7 @@ class Installation(Struct, frozen=True, kw_only=True):
 
 
 def plan_installation(
-    folder: Folder, package: Package, inputs: Inputs, commands: list[str], after_install: str = ""
+    folder: Folder, package: Package, inputs: DetectionInputs, commands: list[str], after_install: str = ""
 ) -> Installation:
     """Plan the steps that install a project's dependencies. Raises DetectionError.
 
@@ -130,7 +130,7 @@ def plan_installation(
         install = f"npm pkg delete {' '.join(f'scripts.{name}' for name in scripts)} && {install}"
     files = [*filter(folder.has, ("package.json", *filter(None, [lock]), *_CONFIGURATION)), *members]
     files += [".npmrc*"] * folder.has(".npmrc")
-    is_opaque = bool(own and install) and not reads_only(folder, command, _INSTALLER, files)
+    is_opaque = bool(own and install) and not needs_only_copied_files(folder, command, _INSTALLER, files)
     copies = [COPY_ALL] if needs_sources or is_opaque else copy_files(files, filter(folder.has, _INSTALL_FOLDERS))
     needs_tools = any(name in _NEED_TOOLS or re.match(r"git[+:]|github:", source) for name, source in libraries)
     called = _list_called_words(
@@ -177,7 +177,7 @@ def _list_called_words(package: Package, commands: list[str]) -> set[str]:
     return words
 
 
-def _plan_hooks(package: Package, scripts: list[str], inputs: Inputs) -> tuple[list[str], list[str]]:
+def _plan_hooks(package: Package, scripts: list[str], inputs: DetectionInputs) -> tuple[list[str], list[str]]:
     """Return the steps for the install scripts, and warnings. Git hooks are left out, since builds have no .git."""
     hooks: list[str] = []
     warnings = []

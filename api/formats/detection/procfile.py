@@ -25,7 +25,7 @@ def read_procfile(folder: Folder) -> dict[str, str]:
     return processes
 
 
-def warn_of_missing_web(processes: dict[str, str], start: str) -> list[str]:
+def warn_about_missing_web(processes: dict[str, str], start: str) -> list[str]:
     """Return a warning if the project has a server (the command `start`) that the Procfile does not run."""
     runs_it = any(each == start or re.fullmatch(r"\w+( run)? start", each) for each in processes.values())
     if not start or runs_it or not has_only_workers(processes):

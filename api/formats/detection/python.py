@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.formats.detection import static
 from api.formats.detection.folder import DetectionError, Folder
-from api.formats.detection.procfile import RELEASE, WEB, has_only_workers, warn_of_missing_web
+from api.formats.detection.procfile import RELEASE, WEB, has_only_workers, warn_about_missing_web
 from api.formats.detection.python_install import (
     MANIFESTS,
     Installation,
@@ -22,11 +22,11 @@ from api.formats.detection.python_install import (
 )
 from api.formats.detection.recipe import (
     COPY_ALL,
-    Inputs,
+    DetectionInputs,
     Recipe,
+    assemble_dockerfile,
     choose_image,
     find_port_flag,
-    finish,
     make_command,
     switch_user,
 )
@@ -66,7 +66,7 @@ class _Server(Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
 
 
-def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
+def describe_python(folder: Folder, inputs: DetectionInputs) -> Recipe:
     """Return the build recipe for a Python project. Raises DetectionError if there is nothing to start."""
     installation = plan_installation(folder, inputs)
     if inputs.build.is_static:
@@ -84,7 +84,7 @@ def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
             " --build-command and --output-folder"
         )
     warnings = [*builder.warnings, *server.warnings]
-    warnings += warn_of_missing_web(inputs.processes, server.command if server.framework else "")
+    warnings += warn_about_missing_web(inputs.processes, server.command if server.framework else "")
     warnings += [f"the project does not list {' and '.join(added)}, so the build adds them"] * bool(added)
     if folder.has("package.json") and inputs.build.build_command is None:
         flags = "--system-package npm --build-command 'npm ci && npm run build'"
@@ -98,7 +98,7 @@ def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
     return replace(
         builder,
         summary=summary,
-        dockerfile=finish(summary, [builder.dockerfile], port, command),
+        dockerfile=assemble_dockerfile(summary, [builder.dockerfile], port, command),
         port=port,
         starts_web=bool(start),
         warnings=tuple(warnings),
@@ -107,7 +107,7 @@ def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
 
 
 def _describe_builder(
-    folder: Folder, inputs: Inputs, installation: Installation, added: list[str], stage: str = ""
+    folder: Folder, inputs: DetectionInputs, installation: Installation, added: list[str], stage: str = ""
 ) -> Recipe:
     """Return a recipe whose Dockerfile installs and builds the project, but does not start it.
 
@@ -158,7 +158,7 @@ def _name_module(path: str) -> str:
     return path.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
 
-def _find_django(folder: Folder, inputs: Inputs) -> _Server | None:
+def _find_django(folder: Folder, inputs: DetectionInputs) -> _Server | None:
     modules = _list_modules(folder)
     manage = next((name for name in modules if name.rpartition("/")[2] == "manage.py"), "")
     if not manage or "django" not in (script := folder.read_source(manage)):

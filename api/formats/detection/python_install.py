@@ -13,8 +13,15 @@ from typing import Any
 from msgspec import Struct
 
 from api.formats.detection.folder import DetectionError, Folder
-from api.formats.detection.recipe import COPY_ALL, Inputs, copy_files, is_plain_path, join_names, read_version_file
-from api.formats.detection.steps import SOURCES_WARNING, reads_only, run_step
+from api.formats.detection.recipe import (
+    COPY_ALL,
+    DetectionInputs,
+    copy_files,
+    is_plain_path,
+    join_names,
+    read_version_file,
+)
+from api.formats.detection.steps import SOURCES_WARNING, needs_only_copied_files, run_step
 
 _REQUIREMENTS = ("requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt")
 MANIFESTS = (*_REQUIREMENTS, "pyproject.toml", "Pipfile", "setup.py")
@@ -104,7 +111,7 @@ class Installation(Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
 
 
-def install_with_pip(arguments: Iterable[str], inputs: Inputs) -> list[str]:
+def install_with_pip(arguments: Iterable[str], inputs: DetectionInputs) -> list[str]:
     """Return the instructions that run `pip install` with the build secrets."""
     words = ["pip", "install", *arguments]
     return run_step(shlex.join(words), inputs) if inputs.secrets else [f"RUN {json.dumps(words)}"]
@@ -120,7 +127,7 @@ def pin_tool(manager: str, python: str) -> str:
     return f"{name}=={version}" if version else manager
 
 
-def plan_installation(folder: Folder, inputs: Inputs) -> Installation:
+def plan_installation(folder: Folder, inputs: DetectionInputs) -> Installation:
     """Choose the package manager and plan the install steps. Raises DetectionError.
 
     A lock file takes precedence over requirements.txt, which is often exported from it.
@@ -166,7 +173,7 @@ def plan_installation(folder: Folder, inputs: Inputs) -> Installation:
     if (own := inputs.build.install_command) is not None:
         command, install = own.strip(), run_step(own, inputs, is_trusted=False)
         manager = next((word for word in re.findall(r"[\w.-]+", own) if word in _MANAGERS), manager)
-        if command and not (is_local or reads_only(folder, command, _INSTALLER, present)):
+        if command and not (is_local or needs_only_copied_files(folder, command, _INSTALLER, present)):
             is_local = True
             warnings.append(SOURCES_WARNING)
     has_scripts = bool(pyproject.project.scripts or (poetry and poetry.scripts))

@@ -11,12 +11,12 @@ from typing import Any
 
 from msgspec import Struct
 
-from api.formats.compose.loader.built_images import MARKER
+from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.formats.detection.folder import DetectionError, Folder
 from consensus.model.build_settings import BuildSettings
 from consensus.model.stack_build import Method, StackBuild
 
-IGNORED = """\
+DEFAULT_DOCKERIGNORE = """\
 **/.git
 **/.env
 **/.env.local
@@ -38,7 +38,7 @@ _PLAIN_PATH = re.compile(r"[\w@.][\w@.+ /-]*")
 _PORT_FLAG = re.compile(r"(?:(?:--port|\s-p|\bPORT)[= ]|(?:0\.0\.0\.0|\[::\]|\s|=):)([0-9]{2,5})\b")
 
 
-class Inputs(Struct, frozen=True, kw_only=True):
+class DetectionInputs(Struct, frozen=True, kw_only=True):
     """The inputs to build detection, apart from the project's files.
 
     Attributes:
@@ -140,10 +140,10 @@ def make_command(script: str) -> list[str]:
     return ["sh", "-c", script]
 
 
-def finish(summary: str, lines: Iterable[str], port: int, command: list[str] | None) -> str:
+def assemble_dockerfile(summary: str, lines: Iterable[str], port: int, command: list[str] | None) -> str:
     """Assemble a Dockerfile from `lines`, adding the header, the port and the start command."""
     start = [] if command is None else [f"CMD {json.dumps(command)}"]
-    return "\n".join([f"{MARKER}: {summary}", *lines, f"ENV PORT={port}", f"EXPOSE {port}", *start, ""])
+    return "\n".join([f"{GENERATED_MARKER}: {summary}", *lines, f"ENV PORT={port}", f"EXPOSE {port}", *start, ""])
 
 
 def parse_port(text: str) -> int | None:

@@ -82,7 +82,7 @@ def find_server_code(folder: Folder, root: str) -> ServerCode:
     runs_python = _PYTHON_IN_BROWSER.search(folder.read_source("index.html")) is not None
     if servers or projects or any(name.endswith(".py") for name in names):
         for name, text in read_all(".html", ".htm"):
-            used.update(place for link in set(_LINK.findall(text)) for place in _list_entered(name, link))
+            used.update(place for link in set(_LINK.findall(text)) for place in _list_linked_paths(name, link))
             runs_python = runs_python or _PYTHON_IN_BROWSER.search(text) is not None
     folders = projects - used
 
@@ -108,7 +108,7 @@ def _list_parents(name: str) -> list[str]:
     return [name[:index] for index, char in enumerate(name) if char == "/"]
 
 
-def _list_entered(page: str, link: str) -> set[str]:
+def _list_linked_paths(page: str, link: str) -> set[str]:
     """Return a link's target and the target's parent folders, except the folders that contain the page."""
     target = posixpath.normpath(posixpath.join("/", posixpath.dirname(page), link)).lstrip("/")
     return {target, *_list_parents(target)}.difference(_list_parents(page))

@@ -12,7 +12,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from api.formats.detection.folder import DetectionError, Folder
-from api.formats.detection.recipe import OWNER, Inputs, Recipe, finish, join_names
+from api.formats.detection.recipe import OWNER, DetectionInputs, Recipe, assemble_dockerfile, join_names
 from api.formats.detection.server_code import ServerCode, find_server_code, list_site_files
 
 PORT = 8080
@@ -80,7 +80,7 @@ def _list_pages(folder: Folder, root: str) -> Iterator[str]:
             yield f"/{place}/" if place else f"/{file}"
 
 
-def choose_root(folder: Folder, inputs: Inputs) -> str:
+def choose_root(folder: Folder, inputs: DetectionInputs) -> str:
     """Return the site's folder when the settings request a static site without a build step. Raises DetectionError."""
     if (chosen := inputs.build.output_folder) is None:
         root, place = find_root(folder) or ("." if any(_list_pages(folder, ".")) else ""), "the usual folders"
@@ -97,7 +97,7 @@ def choose_root(folder: Folder, inputs: Inputs) -> str:
     return root
 
 
-def describe_site(folder: Folder, root: str, inputs: Inputs) -> Recipe:
+def describe_site(folder: Folder, root: str, inputs: DetectionInputs) -> Recipe:
     """Return the recipe that serves the folder `root` without a build step. Raises DetectionError and OSError."""
     summary = "static site" if root == "." else f"static site in {root}/"
     lines = make_server_stage(inputs, f"{root} /srv/site", is_single_page=False)
@@ -109,14 +109,14 @@ def describe_site(folder: Folder, root: str, inputs: Inputs) -> Recipe:
     return Recipe(
         method="static",
         summary=summary,
-        dockerfile=finish(summary, lines, PORT, COMMAND),
+        dockerfile=assemble_dockerfile(summary, lines, PORT, COMMAND),
         port=PORT,
-        warnings=(*_warn_of_missing_index(folder, root, inputs), *_warn_of_server_code(code, root, inputs)),
+        warnings=(*_warn_of_missing_index(folder, root, inputs), *_warn_about_server_code(code, root, inputs)),
         output_folder=root,
     )
 
 
-def _warn_of_missing_index(folder: Folder, root: str, inputs: Inputs) -> list[str]:
+def _warn_of_missing_index(folder: Folder, root: str, inputs: DetectionInputs) -> list[str]:
     if _has_index(folder, root):
         return []
     return [
@@ -127,7 +127,7 @@ def _warn_of_missing_index(folder: Folder, root: str, inputs: Inputs) -> list[st
 
 
 def describe_built_site(
-    folder: Folder, inputs: Inputs, builder: Recipe, outputs: str, root: str, *, is_single_page: bool
+    folder: Folder, inputs: DetectionInputs, builder: Recipe, outputs: str, root: str, *, is_single_page: bool
 ) -> Recipe:
     """Return the recipe that builds a static site and serves the output. Raises DetectionError and OSError.
 
@@ -157,18 +157,18 @@ def describe_built_site(
         builder,
         method="static",
         summary=summary,
-        dockerfile=finish(summary, lines, PORT, COMMAND),
+        dockerfile=assemble_dockerfile(summary, lines, PORT, COMMAND),
         port=PORT,
-        warnings=(*builder.warnings, *_warn_of_server_code(code, root, inputs)),
+        warnings=(*builder.warnings, *_warn_about_server_code(code, root, inputs)),
         output_folder=" or ".join(dict.fromkeys(outputs.split())),
     )
 
 
-def _find_omitted(folder: Folder, root: str, inputs: Inputs) -> ServerCode:
+def _find_omitted(folder: Folder, root: str, inputs: DetectionInputs) -> ServerCode:
     return _NO_CODE if inputs.build.publish_server_code else find_server_code(folder, root)
 
 
-def _remove_paths(code: ServerCode, site: str, inputs: Inputs) -> list[str]:
+def _remove_paths(code: ServerCode, site: str, inputs: DetectionInputs) -> list[str]:
     """Return the instruction that deletes server code from the image's folder `site`. Raises DetectionError."""
     command = json.dumps(["rm", "-rf", *(f"{site}/{path}" for path in code.paths)])
     if len(command) > _MAX_REMOVED_CHARS:
@@ -185,14 +185,14 @@ def _remove_sources(code: ServerCode, site: str) -> str:
     return f"find {site} -type f \\( {names} \\) -exec echo warning: omitted server code: {{}} + -exec rm -f {{}} +"
 
 
-def _warn_of_server_code(code: ServerCode, root: str, inputs: Inputs) -> tuple[str, ...]:
+def _warn_about_server_code(code: ServerCode, root: str, inputs: DetectionInputs) -> tuple[str, ...]:
     names = [posixpath.normpath(f"{root}/{name}") for name in (*code.paths, *code.sources)]
     advice = f"to publish it, run {inputs.advise('--publish-server-code')}"
     warning = f"a static site runs no server code, so it omits {join_names(names)}; {advice}"
     return (warning,) if names else ()
 
 
-def make_server_stage(inputs: Inputs, copied: str, *, is_single_page: bool) -> list[str]:
+def make_server_stage(inputs: DetectionInputs, copied: str, *, is_single_page: bool) -> list[str]:
     """Return the Dockerfile stage in which nginx serves the site.
 
     `copied` holds the arguments of COPY. A single-page application serves its index.html for unknown paths.

@@ -12,7 +12,7 @@ import re
 from collections.abc import Collection, Sequence
 
 from api.formats.detection.folder import Folder
-from api.formats.detection.recipe import Inputs
+from api.formats.detection.recipe import DetectionInputs
 from consensus.model.stack_build import SECRETS_ARGUMENT
 
 _SIMPLE_COMMAND = re.compile(r"[\w@=:,./+ -]*")
@@ -25,7 +25,7 @@ def quote_script(script: str) -> str:
     return json.dumps(["sh", "-c", script]).replace("<<", "\\u003c\\u003c")
 
 
-def run_step(command: str, inputs: Inputs, *, is_trusted: bool = True) -> list[str]:
+def run_step(command: str, inputs: DetectionInputs, *, is_trusted: bool = True) -> list[str]:
     """Return the instructions that run a shell command with the build secrets, or [] for an empty command.
 
     `is_trusted` says that Hivemind generated the command, so it needs no quoting.
@@ -40,7 +40,7 @@ def run_step(command: str, inputs: Inputs, *, is_trusted: bool = True) -> list[s
     return [f"ARG {SECRETS_ARGUMENT}", f"RUN {mounts} {quote_script(f'export {exports}; {command}')}"]
 
 
-def declare_arguments(inputs: Inputs) -> list[str]:
+def declare_arguments(inputs: DetectionInputs) -> list[str]:
     """Return the ARG instructions that pass the non-secret variables to later steps.
 
     They come after the install step, so that a changed value does not reinstall the dependencies.
@@ -54,7 +54,7 @@ def install_system_packages(names: Sequence[str]) -> list[str]:
     return [f"RUN apt-get update && {install} && rm -rf /var/lib/apt/lists/*"] if names else []
 
 
-def reads_only(folder: Folder, command: str, installer: re.Pattern[str], copied: Collection[str]) -> bool:
+def needs_only_copied_files(folder: Folder, command: str, installer: re.Pattern[str], copied: Collection[str]) -> bool:
     """Return whether a command is a single call of `installer` that names no file besides the `copied` ones."""
     words = filter(None, re.split(r"[ =]", command))
     is_simple = _SIMPLE_COMMAND.fullmatch(command) and installer.match(command.strip())

@@ -26,19 +26,25 @@ from api.deploy_engine.notes import Note
 from api.deploy_engine.rendering import Provenance
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.submission import CHART, replanning
-from api.deploy_engine.wanted import HOOK, OWNER, Owner, Wanted
+from api.deploy_engine.wanted import HOOK, OWNER, DesiredObjects, Owner
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
 from api.formats.compose.renderings import load_rendering
 from api.formats.compose.stored_variables import list_secret_variables
 from api.formats.helm.decrypted import add_derived_secrets, translate_step
 from api.formats.helm.hooks import Hook, group_hooks, is_hook
-from api.formats.helm.keeping import belongs_to, inherit_kept, list_objects_to_keep, plan_marks, select_own_part
+from api.formats.helm.keeping import (
+    inherit_kept,
+    is_owned_by,
+    list_objects_to_keep,
+    plan_kept_secret_labels,
+    select_owned_objects,
+)
 from api.formats.helm.releases import (
-    Progress,
+    ReleaseProgress,
     Revision,
     find_release_secret,
-    is_under_way,
+    is_in_progress,
     load_revision,
     make_driver_id,
     plan_storage,
@@ -85,7 +91,7 @@ _TABLES = {"secret": "secrets", "config-file": "config_files"}
 """Maps the kinds of data in a deploy plan to their state tables."""
 
 
-class Options(Struct, frozen=True, kw_only=True):
+class ChangeOptions(Struct, frozen=True, kw_only=True):
     """Options for a change to a release.
 
     Attributes:
@@ -99,7 +105,7 @@ class Options(Struct, frozen=True, kw_only=True):
     wait: bool = False
 
 
-class Change:
+class ReleaseChange:
     """One install, upgrade, rollback, delete or test of a release.
 
     Attributes:
@@ -119,7 +125,7 @@ class Change:
         name: str,
         revision: Revision,
         event: str,
-        options: Options,
+        options: ChangeOptions,
         unwanted: Sequence[Revision] = (),
     ) -> None:
         """Prepare a change to a release.
@@ -149,7 +155,7 @@ class Change:
         first, last = ("test", "") if event == "test" else (f"pre-{event}", f"post-{event}")
         self._hooks_before = list(group_hooks(revision.objects, first)) if options.hooks else []
         self._hooks_after = list(group_hooks(revision.objects, last)) if options.hooks and last else []
-        self._present = Progress() if before is None else read_progress(before)
+        self._present = ReleaseProgress() if before is None else read_progress(before)
 
     @property
     def is_long(self) -> bool:
@@ -158,7 +164,7 @@ class Change:
 
     def check(self) -> None:
         """Validate the change before its first step. Raises ApiError if it is invalid or another is in progress."""
-        if self._before is not None and is_under_way(self._call.state, self._present):
+        if self._before is not None and is_in_progress(self._call.state, self._present):
             node = self._present.node.partition("/")[0]
             raise Conflict(f"release {self.name!r}: another change ({self._present.change}) is in progress on {node}")
         # Data that an earlier step creates may be used by later ones.
@@ -186,14 +192,14 @@ class Change:
     async def plan(self) -> None:
         """Do a dry run, and set `objects` to the changes that would be made. Raises ApiError."""
         for group in (*self._hooks_before, *self._hooks_after):
-            await self._rehearse_hooks(group)
-        self.objects = (await self._rehearse_objects()).objects
+            await self._dry_run_hooks(group)
+        self.objects = (await self._dry_run_objects()).objects
 
-    async def check_rights(self) -> None:
+    async def check_permissions(self) -> None:
         """Dry-run the later steps, and raise any PermissionDenied or UnresolvedReference now instead of halfway."""
-        rehearsals = [partial(self._rehearse_hooks, group) for group in (*self._hooks_before[1:], *self._hooks_after)]
+        rehearsals = [partial(self._dry_run_hooks, group) for group in (*self._hooks_before[1:], *self._hooks_after)]
         if self._installs and self._hooks_before:
-            rehearsals.append(partial(self._rehearse_objects))
+            rehearsals.append(partial(self._dry_run_objects))
         for rehearse in rehearsals:
             try:
                 await rehearse()
@@ -207,12 +213,12 @@ class Change:
     def _hints(self) -> list[str]:
         return ["hooks can be left out: --no-hooks, or `no_hooks` in the query"] if self._event == "delete" else []
 
-    async def _rehearse_hooks(self, group: Sequence[Hook]) -> Deployed:
+    async def _dry_run_hooks(self, group: Sequence[Hook]) -> Deployed:
         hooks = self._translate_to_deploy([hook.document for hook in group]).add_labels({HOOK: self._event})
         hooks = replace(hooks, repeated=frozenset(hooks.jobs))
         return await self._deploy(self._call, hooks, dry_run=True, follows_hooks=True)
 
-    async def _rehearse_objects(self) -> Deployed:
+    async def _dry_run_objects(self) -> Deployed:
         plan = partial(self._deploy, self._call, dry_run=True, more=self._plan_record(self._make_final_progress()))
         return await plan(self._list_objects(), prune=True, follows_hooks=bool(self._hooks_before))
 
@@ -268,7 +274,7 @@ class Change:
             names = ", ".join(hook.name for hook in group)
             progress = self._make_pending_progress(f"hook {names}")
 
-            async def create(call: Call, wanted: Wanted = wanted, progress: Progress = progress) -> None:
+            async def create(call: Call, wanted: DesiredObjects = wanted, progress: ReleaseProgress = progress) -> None:
                 await self._deploy(call, wanted, more=self._plan_record(progress))
 
             await self._run_step(progress, create)
@@ -311,7 +317,7 @@ class Change:
                 with_data = not self._hooks_after
                 more = self._plan_removal(call.state) if with_data else self._plan_record(progress)
                 self.objects = await delete(
-                    call, self.namespace, await self._list_unwanted(with_data=with_data), more=more
+                    call, self.namespace, await self._list_objects_to_delete(with_data=with_data), more=more
                 )
 
             await self._run_step(progress, remove)
@@ -325,7 +331,9 @@ class Change:
             deploy_objects = partial(self._deploy, call, wanted, prune=True, more=more, submission=CHART)
             done = await replanning(call, self.namespace, deploy_objects)
             self.objects = done.objects
-            self.warnings = list(dict.fromkeys([*self.warnings, *done.warnings, *self._warn_of_replaced(state)]))
+            self.warnings = list(
+                dict.fromkeys([*self.warnings, *done.warnings, *self._warn_about_overwritten_data(state)])
+            )
 
         await self._run_step(progress, install)
 
@@ -338,7 +346,7 @@ class Change:
 
         async def end(call: Call) -> None:
             if self._event == "delete":
-                unwanted = await self._list_unwanted(with_data=True, kept=kept)
+                unwanted = await self._list_objects_to_delete(with_data=True, kept=kept)
                 await delete(call, self.namespace, unwanted, more=self._plan_removal(call.state))
                 return
             more = {**self._plan_hook_deletion(finished, "hook-succeeded"), **self._plan_record(progress)}
@@ -365,7 +373,7 @@ class Change:
             # Another change came first, or the release is gone.
             log.info("helm_failure_not_stored", release=self.name, namespace=self.namespace, reason=error.message)
 
-    async def _run_step(self, progress: Progress, work: Callable[[Call], Awaitable[None]]) -> None:
+    async def _run_step(self, progress: ReleaseProgress, work: Callable[[Call], Awaitable[None]]) -> None:
         """Run one step, `work`, which also stores `progress`. After the first step, retry while commits are impossible.
 
         Raises ApiError.
@@ -391,7 +399,7 @@ class Change:
                 self.begun.set()
                 return
 
-    def _is_stored(self, progress: Progress) -> bool:
+    def _is_stored(self, progress: ReleaseProgress) -> bool:
         secret = self._find_secret(self._call.state)
         return self._event == "delete" if secret is None else read_progress(secret) == progress
 
@@ -412,26 +420,26 @@ class Change:
     def _find_secret(self, state: State) -> Secret | None:
         return find_release_secret(state, self.namespace, self.name)
 
-    def _make_pending_progress(self, at: str) -> Progress:
+    def _make_pending_progress(self, at: str) -> ReleaseProgress:
         """Return the progress record for an unfinished change. Its message is what users see if this node stops."""
         node = self._node.partition("/")[0]
         message = f"node {node} stopped during the {self._event}, at {at}"
         if self._installs:
-            return Progress(
+            return ReleaseProgress(
                 status="failed", change=self._event, node=self._node, failed=self._failed_before, message=message
             )
         return replace(self._present, change=self._event, node=self._node, message=message)
 
-    def _make_final_progress(self) -> Progress:
+    def _make_final_progress(self) -> ReleaseProgress:
         if self._installs:
-            return Progress(failed=self._failed_before)
+            return ReleaseProgress(failed=self._failed_before)
         return replace(self._present, change="", node="", message="")
 
     @property
     def _failed_before(self) -> frozenset[int]:
         return frozenset() if self._before is None else self._present.next(self._before.version).failed
 
-    async def _deploy(self, call: Call, wanted: Wanted, **options: Any) -> Deployed:
+    async def _deploy(self, call: Call, wanted: DesiredObjects, **options: Any) -> Deployed:
         decrypted = name_variables(self.revision.decrypted, self.name)
         variables = [*decrypted.items(), *list_secret_variables(call, self.namespace)]
         if call.identity.run is not None and options.get("prune"):
@@ -439,7 +447,7 @@ class Change:
             options["provenance"] = Provenance(source=source, previous=await load_rendering(call, self.namespace))
         return await deploy(call, self.namespace, wanted, secret_variables=variables, owner=self._owner, **options)
 
-    def _plan_record(self, progress: Progress) -> dict[str, Operation]:
+    def _plan_record(self, progress: ReleaseProgress) -> dict[str, Operation]:
         secret = self._find_secret(self._call.state)
         is_new = self._installs and not self.begun.is_set()
         stored = plan_storage(secret, self.namespace, self.name, self.revision, progress, is_new=is_new)
@@ -447,20 +455,20 @@ class Change:
 
     def _plan_removal(self, state: State) -> dict[str, Operation]:
         secret = self._find_secret(state)
-        marks = plan_marks(state, self.namespace, self.name, self._list_kept().secrets)
+        marks = plan_kept_secret_labels(state, self.namespace, self.name, self._list_kept().secrets)
         return marks if secret is None else {**marks, f"release {self.name}": plan_deletion(secret)}
 
-    def _list_kept(self) -> Wanted:
+    def _list_kept(self) -> DesiredObjects:
         """Return the objects that are kept when the release is deleted."""
         return self._translate(list_objects_to_keep(self._unwanted))
 
-    def _translate_to_deploy(self, documents: Sequence[Document]) -> Wanted:
-        def read(chosen: Sequence[Document]) -> Wanted:
+    def _translate_to_deploy(self, documents: Sequence[Document]) -> DesiredObjects:
+        def read(chosen: Sequence[Document]) -> DesiredObjects:
             return translate_with_stored(self._call, self.namespace, partial(self._translate, chosen))
 
         return translate_step(self.revision, documents, read)
 
-    def _translate(self, documents: Iterable[Document], existing: Contents | None = None) -> Wanted:
+    def _translate(self, documents: Iterable[Document], existing: Contents | None = None) -> DesiredObjects:
         if existing is None:
             existing = list_existing_contents(self._call.state, self.namespace)
         wanted = translate_manifests(documents, self.namespace, existing).set_owner(self._owner)
@@ -469,7 +477,7 @@ class Change:
             wanted = wanted.add_labels({LABEL: self.namespace})
         return wanted.label_contents({OWNER: self.name})
 
-    def _list_objects(self) -> Wanted:
+    def _list_objects(self) -> DesiredObjects:
         """Return the objects that the revision installs, excluding hooks."""
         kept = self._translate(self.revision.kept)
         kinds = {"app": kept.apps, "job": kept.jobs, "network-policy": kept.policies}
@@ -478,12 +486,12 @@ class Change:
             self._translate_to_deploy([each for each in self.revision.objects if not is_hook(each)]), spared=spared
         )
 
-    def _select_own_part(self, wanted: Wanted) -> Wanted:
+    def _select_owned_objects(self, wanted: DesiredObjects) -> DesiredObjects:
         """Return the objects of `wanted` that the release created."""
         release = self._find_secret(self._call.state)
-        return self._translate([]) if release is None else select_own_part(self._call.state, release, wanted)
+        return self._translate([]) if release is None else select_owned_objects(self._call.state, release, wanted)
 
-    def _warn_of_replaced(self, before: State) -> Iterator[str]:
+    def _warn_about_overwritten_data(self, before: State) -> Iterator[str]:
         """Warn about each secret or config file that the change updated but that does not belong to this release."""
         release = self._find_secret(before)
         for each in self.objects:
@@ -491,10 +499,10 @@ class Change:
                 row = getattr(before, table).get(
                     find_or_make_key(map_namespaces(before, table), self.namespace, each.name)
                 )
-                if row is not None and (release is None or not belongs_to(row, release)):
+                if row is not None and (release is None or not is_owned_by(row, release)):
                     yield f"{each.kind} {each.name}: not from this release; its earlier value is version {row.version}"
 
-    def _list_owned(self) -> Wanted:
+    def _list_owned(self) -> DesiredObjects:
         """Return the apps and jobs that have the label of the release."""
 
         def map_specs(table: str) -> dict[str, Any]:
@@ -502,9 +510,9 @@ class Change:
             return {short(row.name): row.spec for row in rows}
 
         apps, jobs = map_specs("apps"), map_specs("jobs")
-        return Wanted(apps=apps, jobs=jobs, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
+        return DesiredObjects(apps=apps, jobs=jobs, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
 
-    async def _list_unwanted(self, *, with_data: bool, kept: Hook | None = None) -> list[Wanted]:
+    async def _list_objects_to_delete(self, *, with_data: bool, kept: Hook | None = None) -> list[DesiredObjects]:
         """Return the objects to delete with the release.
 
         This excludes objects that outlive the release, and the job of the hook `kept` with its data.
@@ -512,7 +520,7 @@ class Change:
         unwanted = [self._list_owned()]
         for revision in self._unwanted:
             whole = self._translate(revision.objects)
-            unwanted.append(add_derived_secrets(self._select_own_part(whole), whole, revision, self.name))
+            unwanted.append(add_derived_secrets(self._select_owned_objects(whole), whole, revision, self.name))
             await trio.lowlevel.checkpoint()
         names = frozenset[str]() if kept is None else frozenset({kept.name.lower()})
         specs = [spec for wanted in unwanted for name, spec in wanted.jobs.items() if name in names]
@@ -542,7 +550,7 @@ class Change:
         ]
 
     def _plan_hook_deletion(
-        self, hooks: Sequence[Hook], policy: str, wanted: Wanted | None = None
+        self, hooks: Sequence[Hook], policy: str, wanted: DesiredObjects | None = None
     ) -> dict[str, Operation]:
         """Plan the deletion of the `hooks` that have the delete policy `policy`, keeping data that is still in use.
 
@@ -551,7 +559,7 @@ class Change:
         chosen = [hook.document for hook in hooks if policy in hook.policies]
         state = self._call.state
         planned = (
-            list(plan_deletions(state, self.namespace, self._select_own_part(self._translate(chosen))))
+            list(plan_deletions(state, self.namespace, self._select_owned_objects(self._translate(chosen))))
             if chosen
             else []
         )

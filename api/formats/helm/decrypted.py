@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from api.deploy_engine.decrypted import name_variables
 from api.deploy_engine.substitutions import conceal
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.helm.hiding import select_contained
 from api.formats.helm.releases import Revision
 from api.formats.kubernetes.manifests import Document, read_metadata
@@ -16,8 +16,8 @@ from consensus.queries.data_uses import list_data_mounts
 
 
 def translate_step(
-    revision: Revision, documents: Sequence[Document], translate: Callable[[Sequence[Document]], Wanted]
-) -> Wanted:
+    revision: Revision, documents: Sequence[Document], translate: Callable[[Sequence[Document]], DesiredObjects]
+) -> DesiredObjects:
     """Translate one step's objects, plus any ConfigMaps with decrypted values that they use from other steps.
 
     Such ConfigMap keys are stored as secrets, so a hook would not find them among the namespace's config files.
@@ -36,7 +36,9 @@ def translate_step(
     return replace(wanted, configs={name: each for name, each in wanted.configs.items() if name not in unused})
 
 
-def add_derived_secrets(wanted: Wanted, whole: Wanted, revision: Revision, release: str) -> Wanted:
+def add_derived_secrets(
+    wanted: DesiredObjects, whole: DesiredObjects, revision: Revision, release: str
+) -> DesiredObjects:
     """Return `wanted` with the secrets that a deploy of `whole` creates for the decrypted values of `revision`."""
     secrets = conceal(whole, list(name_variables(revision.decrypted, release).items())).secrets
     derived = {name: each for name, each in secrets.items() if name not in whole.secrets}

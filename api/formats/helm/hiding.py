@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
-from api.formats.helm.masking import SHORTEST_PART
+from api.formats.helm.masking import MIN_SUBSTRING_LENGTH
 from api.formats.kubernetes.manifests import Document
 from api.http.errors import InvalidRequest
 from consensus.model.container import HIDDEN
@@ -67,7 +67,7 @@ def hide_in_values(values: Any, secrets: Collection[str]) -> Any:
         return [hide_in_values(item, secrets) for item in values]
     if not isinstance(values, str):
         return values
-    is_part = len(values) >= SHORTEST_PART and any(values in secret for secret in secrets)
+    is_part = len(values) >= MIN_SUBSTRING_LENGTH and any(values in secret for secret in secrets)
     return HIDDEN if is_part or values in secrets else values
 
 

@@ -11,9 +11,9 @@ from collections.abc import Collection
 from typing import Any
 
 from consensus.model.container import HIDDEN
-from consensus.model.secret_references import SHORTEST, SHORTEST_NUMBER
+from consensus.model.secret_references import MIN_SECRET_DIGITS, MIN_SECRET_LENGTH
 
-SHORTEST_PART = 8
+MIN_SUBSTRING_LENGTH = 8
 """The minimum length for substring matches. A shorter string may occur inside another by chance."""
 
 
@@ -21,9 +21,9 @@ def hide_in_text(text: str, secrets: Collection[str]) -> str:
     """Mask `secrets` in `text`, including their base64 forms. A short secret is masked only as a whole word."""
     spellings = {form for each in secrets for form in (each, base64.b64encode(each.encode()).decode())}
     patterns = [
-        re.escape(each) if len(each) >= SHORTEST_PART else rf"(?<![\w.-]){re.escape(each)}(?![\w-])"
+        re.escape(each) if len(each) >= MIN_SUBSTRING_LENGTH else rf"(?<![\w.-]){re.escape(each)}(?![\w-])"
         for each in sorted(spellings, key=len, reverse=True)
-        if len(each) >= SHORTEST
+        if len(each) >= MIN_SECRET_LENGTH
     ]
     return re.sub("|".join(patterns), HIDDEN, text) if patterns else text
 
@@ -37,7 +37,7 @@ def hide_everywhere(value: Any, secrets: Collection[str], *, whole: bool = False
         return {key: hide_everywhere(item, secrets, whole=whole) for key, item in value.items()}
     if isinstance(value, list):
         return [hide_everywhere(item, secrets, whole=whole) for item in value]
-    if type(value) in (int, float) and str(value) in secrets and len(str(value)) >= SHORTEST_NUMBER:
+    if type(value) in (int, float) and str(value) in secrets and len(str(value)) >= MIN_SECRET_DIGITS:
         return HIDDEN
     if not (secrets and isinstance(value, str)):
         return value

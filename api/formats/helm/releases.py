@@ -22,10 +22,10 @@ from consensus.model.node import NodeStatus
 from consensus.model.quantity import is_count
 from consensus.model.secret import RELEASE_PREFIX, Secret
 from consensus.model.versions import HELM_KIND
-from consensus.rights.access import Access, Need
+from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 
-SEE_VALUES = Need(Access.OPERATE, "secrets:read")
+VIEW_VALUES_PERMISSION = RequiredPermission(Access.OPERATE, "secrets:read")
 """The permission needed to see a release's values and objects."""
 
 
@@ -65,7 +65,7 @@ class Revision(Struct, frozen=True, kw_only=True):
         return self.reason.partition(" ")[0]
 
 
-class Progress(Struct, frozen=True, kw_only=True):
+class ReleaseProgress(Struct, frozen=True, kw_only=True):
     """The status of a release's newest revision. It is stored in labels, since secret versions are immutable.
 
     Attributes:
@@ -83,14 +83,14 @@ class Progress(Struct, frozen=True, kw_only=True):
     failed: frozenset[int] = frozenset()
     message: str = ""
 
-    def next(self, number: int) -> Progress:
+    def next(self, number: int) -> ReleaseProgress:
         """Return the initial progress of the revision that follows revision `number`."""
-        return Progress(failed=self.failed | {number} if self.status == "failed" else self.failed)
+        return ReleaseProgress(failed=self.failed | {number} if self.status == "failed" else self.failed)
 
 
-def read_progress(secret: Secret) -> Progress:
+def read_progress(secret: Secret) -> ReleaseProgress:
     labels = secret.labels
-    return Progress(
+    return ReleaseProgress(
         status=labels.get("status", "deployed"),
         change=labels.get("change", ""),
         node=labels.get("node", ""),
@@ -99,7 +99,7 @@ def read_progress(secret: Secret) -> Progress:
     )
 
 
-def is_under_way(state: State, progress: Progress) -> bool:
+def is_in_progress(state: State, progress: ReleaseProgress) -> bool:
     """Return whether a change is in progress, and the node that executes it is still up and has not restarted."""
     node_id, _, boot_id = progress.node.partition("/")
     node = state.nodes.get(node_id)
@@ -107,7 +107,7 @@ def is_under_way(state: State, progress: Progress) -> bool:
 
 
 def make_driver_id(state: State, node_id: str) -> str:
-    """Return the value of `Progress.node` for a change that this node executes."""
+    """Return the value of `ReleaseProgress.node` for a change that this node executes."""
     node = state.nodes.get(node_id)
     return f"{node_id}/{'' if node is None else node.boot_id}"
 
@@ -119,7 +119,7 @@ def read_status(state: State, secret: Secret, number: int | None = None) -> str:
     """Return a revision's status in Helm's terms. Defaults to the newest revision."""
     progress = read_progress(secret)
     if number in (None, secret.version):
-        if is_under_way(state, progress):
+        if is_in_progress(state, progress):
             return _PENDING.get(progress.change, f"pending-{progress.change}")
         return progress.status
     if number in progress.failed:
@@ -170,7 +170,7 @@ def load_revision(call: Call, secret: Secret, number: int) -> Revision:
 
 
 def plan_storage(
-    before: Secret | None, namespace: str, release: str, revision: Revision, progress: Progress, *, is_new: bool
+    before: Secret | None, namespace: str, release: str, revision: Revision, progress: ReleaseProgress, *, is_new: bool
 ) -> Operation:
     """Return the operation that stores `progress`, and `revision` as a new one if it `is_new`."""
     failed = " ".join(map(str, sorted(progress.failed)))

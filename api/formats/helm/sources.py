@@ -13,8 +13,8 @@ from api.formats.helm.charts.model import ChartError, ChartRepository, ChartRequ
 from api.formats.helm.charts.service import HelmCharts
 from api.formats.helm.repositories import find_repository_secret, load_repositories, load_repository
 from api.http.errors import InvalidRequest
-from api.specs.stored_inputs import rely_on
-from consensus.model.urls import url_problems, without_login
+from api.specs.stored_inputs import limit_to_author_permissions
+from consensus.model.urls import url_problems, without_credentials
 
 T = TypeVar("T")
 
@@ -42,14 +42,14 @@ class ChartSource(Struct, frozen=True, kw_only=True):
     skip_schema_validation: bool = False
 
     def __rich_repr__(self) -> list[tuple[str, Any]]:
-        return [("chart", without_login(self.chart)), ("version", self.version)]
+        return [("chart", without_credentials(self.chart)), ("version", self.version)]
 
     def __repr__(self) -> str:
         # Omit the password and the values, which may be secret, in case this ends up in an error or a log line.
-        return f"{type(self).__name__}({without_login(self.chart)!r})"
+        return f"{type(self).__name__}({without_credentials(self.chart)!r})"
 
 
-async def attempt(work: Awaitable[T], field: str = "chart") -> T:
+async def translate_chart_errors(work: Awaitable[T], field: str = "chart") -> T:
     """Await `work`, converting a ChartError into an InvalidRequest that names `field`."""
     try:
         return await work
@@ -63,9 +63,9 @@ async def fetch_archive(call: Call, source: ChartSource, namespace: str) -> byte
         return source.archive
     repository, chart = _locate_chart(call, source)
     if source.repo is None and "://" not in source.chart:
-        rely_on(call, find_repository_secret(call.state, source.chart.partition("/")[0]), namespace)
+        limit_to_author_permissions(call, find_repository_secret(call.state, source.chart.partition("/")[0]), namespace)
     repository = replace(repository, namespace=namespace)
-    return await attempt(
+    return await translate_chart_errors(
         call.services.get_shared(HelmCharts).fetch(repository, chart, source.version, devel=source.devel)
     )
 
@@ -93,7 +93,9 @@ def check_url(text: str, field: str) -> str:
     """Validate and normalise a repository URL. Raises InvalidRequest."""
     url = text.strip().rstrip("/")
     if not url.startswith(("https://", "http://", "oci://")) or not url.partition("://")[2].strip("/"):
-        raise InvalidRequest(f"{field}: expected https://, http:// or oci:// with a host, got {without_login(text)!r}")
+        raise InvalidRequest(
+            f"{field}: expected https://, http:// or oci:// with a host, got {without_credentials(text)!r}"
+        )
     refuse_problems(url_problems(field, url.replace(" ", "%20"), ("https", "http", "oci"), login=True))
     return url
 
@@ -117,14 +119,14 @@ async def render_chart(
         def repository_at(place: str) -> ChartRepository | None:
             if place.startswith(("@", "alias:")):
                 name = place.removeprefix("@").removeprefix("alias:")
-                rely_on(call, find_repository_secret(call.state, name), namespace)
+                limit_to_author_permissions(call, find_repository_secret(call.state, name), namespace)
                 return next((each for each in added if each.name == name), None)
             url = place.rstrip("/")
             found = next((each for each in added if each.url == url), None)
             is_url = url.startswith(("https://", "http://", "oci://"))
             return found or (ChartRepository(url=url, namespace=namespace) if is_url else None)
 
-        archive = await attempt(charts.complete(archive, repository_at), "archive")
+        archive = await translate_chart_errors(charts.complete(archive, repository_at), "archive")
     request = ChartRequest(
         archive=archive,
         values=values,
@@ -134,4 +136,4 @@ async def render_chart(
         known=known,
         checks_values=not source.skip_schema_validation,
     )
-    return await attempt(charts.render(request))
+    return await translate_chart_errors(charts.render(request))

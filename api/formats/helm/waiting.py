@@ -15,10 +15,10 @@ from consensus.model.task import TaskState
 from consensus.queries.first_start import describe_failed_start, find_proven_at_s
 from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
-from runtime.container_access import LINES, GatewayError, shortened
+from runtime.container_access import LINES, GatewayError, truncate_log_tail
 
 _LOG_TIMEOUT_S = 5.0
-_LOOK_AGAIN_S = 1.0
+_POLL_INTERVAL_S = 1.0
 _SETTLE_S = 0.2
 """Minimum delay between readiness checks, because starting apps append many Raft log entries."""
 
@@ -74,7 +74,7 @@ async def _fetch_last_lines(deps: Deps, run: Run) -> Sequence[str]:
                     lines += [line.text.decode(errors="replace") for line in some]
         except GatewayError as error:
             return (f"(its log cannot be read: {error})",)
-    return shortened(lines)
+    return truncate_log_tail(lines)
 
 
 async def wait_until_ready(deps: Deps, apps: Sequence[str], timeout_s: float) -> None:
@@ -83,7 +83,7 @@ async def wait_until_ready(deps: Deps, apps: Sequence[str], timeout_s: float) ->
     with trio.move_on_after(timeout_s):
         while waiting := [app for app in waiting if not _is_ready(deps, app)]:
             # Also poll, because the end of an app's monitoring period adds no log entry.
-            with trio.move_on_after(_LOOK_AGAIN_S):
+            with trio.move_on_after(_POLL_INTERVAL_S):
                 await deps.replica.watch.wait_past(deps.replica.watch.index)
             await trio.sleep(_SETTLE_S)
         return

@@ -14,7 +14,7 @@ import re
 from collections.abc import Mapping
 
 from api.deploy_engine.notes import Note
-from api.formats.compose.traefik_static import Static
+from api.formats.compose.traefik_static import StaticConfig
 
 NGINX = "nginx.ingress.kubernetes.io/"
 _CONTROLLER = re.compile(
@@ -23,7 +23,7 @@ _CONTROLLER = re.compile(
     r"|route\.openshift\.io|networking\.gke\.io))/(?P<name>.*)"
     r"|kubernetes\.io/ingress\.(?P<own>.*)|zalando\.org/(?P<skipper>skipper.*)"
 )
-_OF_OTHERS = re.compile(
+_NON_CONTROLLER_ANNOTATION = re.compile(
     r"(.*\.)?(cert-manager\.io|external-dns\.alpha\.kubernetes\.io|argocd\.argoproj\.io|meta\.helm\.sh|helm\.sh)/.*"
     r"|kubernetes\.io/(ingress\.class|tls-acme)|kubectl\.kubernetes\.io/.*"
     r"|ingress\.kubernetes\.io/(backends|(https-)?(forwarding-rule|target-proxy)|url-map|ssl-cert|static-ip)"
@@ -32,7 +32,7 @@ _OF_OTHERS = re.compile(
 
 They hold a controller's status, or belong to tools that do not handle requests or whose work the nodes do themselves.
 """
-_MAY_GUARD = re.compile(
+_ACCESS_CONTROL_KEYWORDS = re.compile(
     r"auth(?!ors?\b)|allow-?list|allowed|white-?list|deny|black-?list|block|cidr|source-range|plugins|middleware"
     r"|tls\.options|modsecurity|waf|snippet|jwt|oidc|policies|client-ca|security-groups|/scheme\Z"
 )
@@ -47,7 +47,7 @@ def _write_pattern(*names: str) -> str:
     return "|".join(re.escape(name).replace(r"\*", ".*") for name in " ".join(names).split())
 
 
-_WITHOUT_EFFECT = _write_pattern(
+_SILENTLY_IGNORED = _write_pattern(
     "auth-realm client-body-buffer-size proxy-buffer-size proxy-buffering proxy-buffers-number proxy-connect-timeout",
     "proxy-http-version proxy-max-temp-file-size proxy-next-upstream proxy-request-buffering proxy-send-timeout",
     "session-cookie-* use-regex router.tls router.tls.certresolver router.tls.domains.*",
@@ -101,7 +101,7 @@ _HARMLESS_VALUES: Mapping[str, str] = {
     **dict.fromkeys(("force-ssl-redirect", "redirect-to-https"), "false"),
 }
 """For further annotations, a regex of the values that restrict no access."""
-_DIRECTIVES = re.compile(
+_HARMLESS_DIRECTIVES = re.compile(
     r"(add_header|more_set_headers|more_clear_headers|expires|etag|charset|gzip\w*|brotli\w*|server_tokens|access_log"
     r"|client_(max_)?body_\w+|client_header_\w+|large_client_header_buffers|keepalive_\w+|send_timeout|if|set"
     r"|chunked_transfer_encoding|sub_filter\w*|(proxy|grpc)_(\w+_timeout|\w*buffer\w*|http_version|hide_header"
@@ -114,40 +114,42 @@ _DIRECTIVES = re.compile(
 
 A directive that sets any other header may be there to stop clients from forging a login.
 """
-_NO_SYNTAX = re.compile(r"""(?<![^\s;{}(])(?:"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*+'|#[^\n]*)|\$\{\w+\}""")
+_SNIPPET_LITERALS = re.compile(r"""(?<![^\s;{}(])(?:"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*+'|#[^\n]*)|\$\{\w+\}""")
 """Matches the quoted strings, comments and variables in an nginx snippet."""
-_WAY_OUT = f"remove it, and guard the app by {NGINX}allowlist-source-range or auth-type: basic if it needs that"
+_REFUSAL_HINT = f"remove it, and guard the app by {NGINX}allowlist-source-range or auth-type: basic if it needs that"
 
 
 def strip_controller_prefix(annotation: str) -> str | None:
     """Return an Ingress controller annotation's name without its prefix, or None if it belongs to another tool."""
-    found = None if _OF_OTHERS.fullmatch(annotation) else _CONTROLLER.fullmatch(annotation)
+    found = None if _NON_CONTROLLER_ANNOTATION.fullmatch(annotation) else _CONTROLLER.fullmatch(annotation)
     return None if found is None else found["name"] or found["own"] or found["skipper"] or ""
 
 
-def note_untranslated(where: str, annotation: str, value: str) -> Note | None:
+def check_untranslated_annotation(where: str, annotation: str, value: str) -> Note | None:
     """Return the refusal or warning for an annotation that routes cannot express, or None if it needs neither."""
     name = strip_controller_prefix(annotation)
-    if _OF_OTHERS.fullmatch(annotation) or not value.strip():
+    if _NON_CONTROLLER_ANNOTATION.fullmatch(annotation) or not value.strip():
         return None
     if name is None:
-        return refuse(where) if _MAY_GUARD.search(annotation) else Note(where, "ignored")
+        return refuse(where) if _ACCESS_CONTROL_KEYWORDS.search(annotation) else Note(where, "ignored")
     if name == "router.entrypoints":
-        is_public = Static().choose_entry_points([each.strip().lower() for each in value.split(",")])
+        is_public = StaticConfig().choose_entry_points([each.strip().lower() for each in value.split(",")])
         return None if is_public else refuse(where, f"the entry point {value!r} may be private")
-    if re.fullmatch(_WITHOUT_EFFECT, name) or (
+    if re.fullmatch(_SILENTLY_IGNORED, name) or (
         name in _HARMLESS_VALUES and re.fullmatch(_HARMLESS_VALUES[name], value)
     ):
         return None
     if name in ("configuration-snippet", "server-snippet", "location-snippets", "server-snippets"):
-        statements = filter(None, map(str.strip, re.split("[;{}]", _NO_SYNTAX.sub("", value))))
-        other = next((each for each in statements if not _DIRECTIVES.match(each)), None)
+        statements = filter(None, map(str.strip, re.split("[;{}]", _SNIPPET_LITERALS.sub("", value))))
+        other = next((each for each in statements if not _HARMLESS_DIRECTIVES.match(each)), None)
         return Note(where, "ignored") if other is None else refuse(where, f"it has {other[:60]!r}")
     return Note(where, "ignored") if re.fullmatch(_HARMLESS, name) else refuse(where)
 
 
 def refuse(where: str, reason: str = "") -> Note:
-    return Note(where, f"not supported, and may protect the app{reason and f': {reason}'}; {_WAY_OUT}", refused=True)
+    return Note(
+        where, f"not supported, and may protect the app{reason and f': {reason}'}; {_REFUSAL_HINT}", refused=True
+    )
 
 
 def refuse_on_service(place: str, annotations: Mapping[str, object]) -> list[Note]:
@@ -158,5 +160,7 @@ def refuse_on_service(place: str, annotations: Mapping[str, object]) -> list[Not
     names = (
         name for name in annotations if strip_controller_prefix(name) and not name.startswith("networking.gke.io/")
     )
-    notes = (note_untranslated(f"{place}.annotations.{name}", name, str(annotations[name])) for name in names)
+    notes = (
+        check_untranslated_annotation(f"{place}.annotations.{name}", name, str(annotations[name])) for name in names
+    )
     return [note for note in notes if note is not None and note.refused]

@@ -9,10 +9,10 @@ from typing import Literal
 from msgspec import Struct
 
 from api.deploy_engine.wanted import ComposeContent
-from api.formats.kubernetes.objects import Keys
-from api.views.on_demand import OnDemand
+from api.formats.kubernetes.objects import KeyValueData
+from api.views.on_demand import LazyMapping
 from consensus.model.namespace import name_from, short
-from consensus.model.versions import KEY, OBJECT, Versioned, find_object_key, version_id, written
+from consensus.model.versions import KEY, OBJECT, Versioned, encode_as_text, find_object_key, version_id
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -39,7 +39,7 @@ Contents = Mapping[tuple[Kind, str], Mapping[str, Content]]
 """The keys and values of ConfigMaps and Secrets, indexed by (kind, name)."""
 
 
-def read_contents(kind: Kind, owner: str, given: Keys) -> dict[str, Content]:
+def read_contents(kind: Kind, owner: str, given: KeyValueData) -> dict[str, Content]:
     """Return the values of the ConfigMap or Secret named `owner`, by key. Raises ValueError for malformed base64."""
     plain = (given.data if kind == "ConfigMap" else given.string_data) or {}
     encoded = (given.binary_data if kind == "ConfigMap" else given.data) or {}
@@ -51,7 +51,7 @@ def read_contents(kind: Kind, owner: str, given: Keys) -> dict[str, Content]:
 def _make_content(owner: str, key: str, value: bytes) -> Content:
     name = name_from(f"{owner}.{key}")
     labels: dict[str, str | None] = {OBJECT: owner, KEY: key}
-    text, encoding = written(value)
+    text, encoding = encode_as_text(value)
     content = ComposeContent(content=text, encoding=encoding, labels=labels)
     return Content(name, content, text if encoding == "text" else None, is_unset=not value)
 
@@ -80,4 +80,4 @@ def list_existing_contents(
             terms = state.list_terms(lookups.BY_KUBERNETES_OBJECT[table])
             yield from ((kind, name) for home, name in terms if home == namespace)
 
-    return OnDemand(find, list_objects)
+    return LazyMapping(find, list_objects)

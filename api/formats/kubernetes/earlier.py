@@ -17,14 +17,14 @@ from api.formats.kubernetes.ingress import translate_ingress
 from api.formats.kubernetes.objects import Budget, IngressSettings, Scaling
 from api.views.stack import LABEL
 from consensus.apply.naming import as_written
-from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.namespace import qualified, short
 from consensus.store.state import State
 
 Fields = dict[str, Any]
 """The fields of an app, or of one of its ports."""
-_OF_SERVICES = ("service", "service_port", "host_port", "host_address", "mode")
+_SERVICE_PORT_FIELDS = ("service", "service_port", "host_port", "host_address", "mode")
 _OWNERS = (LABEL, OWNER)
 
 
@@ -33,9 +33,9 @@ def list_earlier_apps(state: State, namespace: str, documents: Iterable[Mapping[
 
     Apps of stacks and Helm releases are omitted, since those are always deployed from their complete files.
     """
-    keys = {key for document in documents for key in _list_concerned(state, namespace, document)}
+    keys = {key for document in documents for key in _list_affected_app_keys(state, namespace, document)}
     return {
-        short(key): as_written(state, find_coming_spec(state, app))
+        short(key): as_written(state, find_target_spec(state, app))
         for key in sorted(keys)
         if (app := state.apps.get(key)) is not None
         and app.spec.namespace == namespace
@@ -43,7 +43,7 @@ def list_earlier_apps(state: State, namespace: str, documents: Iterable[Mapping[
     }
 
 
-def _list_concerned(state: State, namespace: str, document: Mapping[str, Any]) -> Iterator[str]:
+def _list_affected_app_keys(state: State, namespace: str, document: Mapping[str, Any]) -> Iterator[str]:
     """Yield a superset of the keys of the apps that an object names, selects or has previously changed.
 
     The object has not been validated yet.
@@ -102,7 +102,7 @@ def keep_services(fields: Fields, earlier: AppSpec, services: Collection[str]) -
             continue
         same = [each for each in ports if each["protocol"] == port.protocol and _is_same(each, port)]
         number = same[0]["container_port"] if same else port.container_port
-        settings = {name: value for name, value in msgspec.to_builtins(port).items() if name in _OF_SERVICES}
+        settings = {name: value for name, value in msgspec.to_builtins(port).items() if name in _SERVICE_PORT_FIELDS}
         if port.number_in_service != number:
             settings["service_port"] = port.number_in_service
         free = next((each for each in same if "service" not in each), None)
@@ -126,7 +126,7 @@ def _is_same(port: Fields, earlier: Port) -> bool:
     return bool(port["container_port"] == earlier.container_port)
 
 
-def keep_others(fields: Fields, earlier: AppSpec) -> None:
+def keep_routes_and_scaling(fields: Fields, earlier: AppSpec) -> None:
     """Copy the `earlier` app's routes, autoscaling and disruption budget into `fields`, unless they are set."""
     numbers: dict[int | str | None, int] = {
         old.container_port: port["container_port"]
@@ -151,7 +151,7 @@ def _drop_service_ports(ports: Sequence[Fields], services: Collection[str]) -> l
     result: list[Fields] = []
     for i, port in enumerate(ports):
         if port.get("service") in services:
-            port = {name: value for name, value in port.items() if name not in _OF_SERVICES}
+            port = {name: value for name, value in port.items() if name not in _SERVICE_PORT_FIELDS}
             others = {(each["container_port"], each["protocol"]) for each in (*result, *ports[i + 1 :])}
             if "name" not in port and (port["container_port"], port["protocol"]) in others:
                 continue

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from api.deploy_engine.notes import Note
-from api.formats.kubernetes.annotations import NGINX, note_untranslated, refuse, strip_controller_prefix
+from api.formats.kubernetes.annotations import NGINX, check_untranslated_annotation, refuse, strip_controller_prefix
 from api.formats.kubernetes.external_auth import take_external_auth
 from api.formats.kubernetes.objects import IngressPath, IngressSettings
 from api.formats.route_defaults import TRAEFIK_DEFAULTS
@@ -32,7 +32,7 @@ _ALLOW_LISTS = (
     "allowlist-source-range", "whitelist-source-range", "allow-list", "whitelist", "inbound-cidrs", "ip_allowlist",
     "ip_whitelist",
 )  # fmt: skip
-_LOGINS = {
+_BASIC_AUTH_SECRET_KEYS = {
     "ingress.kubernetes.io/auth-secret": "auth",
     "haproxy-ingress.github.io/auth-secret": "auth",
     "nginx.org/basic-auth-secret": "htpasswd",
@@ -87,7 +87,7 @@ def translate_ingress(
                     notes.append(Note(f"{where}.paths[{j}]", message))
                 if redirect is not None:
                     fields = {name: value for name, value in fields.items() if name in ("path", "exact")}
-                    fields["redirect"] = redirect.of_path(fields["path"]) if "exact" in fields else redirect
+                    fields["redirect"] = redirect.for_exact_path(fields["path"]) if "exact" in fields else redirect
                 yield app, common | fields
                 yield from ((app, more) for more in _list_more_domains(rule.host, common, fields, given))
             except ValueError as error:
@@ -179,7 +179,7 @@ def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> d
     settings, others = take_external_auth(place, given, notes)
     for annotation, value in others.items():
         where = f"{place}.annotations.{annotation}"
-        fields = _translate_guard(annotation, value, given)
+        fields = _translate_access_control(annotation, value, given)
         if fields is not None:
             if any(settings.setdefault(name, each) != each for name, each in fields.items()):
                 notes.append(refuse(where, "another annotation has a different value"))
@@ -188,12 +188,12 @@ def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> d
             fields = _translate_nginx(where, annotation.removeprefix(NGINX), value, notes)
         if fields is not None:
             settings |= fields
-        elif not _forces_https(annotation, value) and (note := note_untranslated(where, annotation, value)):
+        elif not _forces_https(annotation, value) and (note := check_untranslated_annotation(where, annotation, value)):
             notes.append(note)
     return settings
 
 
-def _translate_guard(annotation: str, value: str, given: Mapping[str, str]) -> dict[str, Any] | None:
+def _translate_access_control(annotation: str, value: str, given: Mapping[str, str]) -> dict[str, Any] | None:
     """Translate any controller's allow list or basic auth annotation into route fields; None for other annotations."""
     prefix, name = annotation.partition("/")[0], strip_controller_prefix(annotation)
     if name in _ALLOW_LISTS and value.strip():
@@ -202,8 +202,8 @@ def _translate_guard(annotation: str, value: str, given: Mapping[str, str]) -> d
         annotation, value = f"{prefix}/auth-secret", given[f"{prefix}/auth-secret"]
         if annotation.startswith(NGINX):
             return {"basic_auth": name_from(f"{value.rpartition('/')[2]}.auth")}
-    if annotation in _LOGINS and value:
-        return {"basic_auth": name_from(f"{value.rpartition('/')[2]}.{_LOGINS[annotation]}")}
+    if annotation in _BASIC_AUTH_SECRET_KEYS and value:
+        return {"basic_auth": name_from(f"{value.rpartition('/')[2]}.{_BASIC_AUTH_SECRET_KEYS[annotation]}")}
     return None
 
 

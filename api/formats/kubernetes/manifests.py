@@ -11,17 +11,23 @@ import msgspec
 from msgspec import Struct
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import ComposeContent, Wanted, convert_or_note
+from api.deploy_engine.wanted import ComposeContent, DesiredObjects, convert_or_note
 from api.formats.kubernetes.annotations import refuse_on_service
 from api.formats.kubernetes.contents import Content, Contents, Kind, read_contents
-from api.formats.kubernetes.earlier import drop_services, extract_fields, keep_others, keep_services, merge_port
+from api.formats.kubernetes.earlier import (
+    drop_services,
+    extract_fields,
+    keep_routes_and_scaling,
+    keep_services,
+    merge_port,
+)
 from api.formats.kubernetes.ingress import VERSION, merge_routes, translate_ingress
 from api.formats.kubernetes.objects import (
     Budget,
     ClaimSettings,
     CronJobSettings,
     IngressSettings,
-    Keys,
+    KeyValueData,
     Labels,
     Metadata,
     PersistentVolumeSettings,
@@ -35,7 +41,7 @@ from api.formats.kubernetes.objects import (
     Workload,
 )
 from api.formats.kubernetes.other_fields import check_fields
-from api.formats.kubernetes.pod import PodMapping
+from api.formats.kubernetes.pod import PodTranslator
 from api.formats.kubernetes.policies import NotCarried, translate_policy
 from api.formats.kubernetes.storage import make_claimed_volumes, make_share_volume
 from api.formats.kubernetes.storage_classes import StorageClasses
@@ -63,9 +69,9 @@ _IGNORED = {
     "PriorityClass": "ignored: use `hivemind priority-class`",
     "IngressClass": "ignored: every node serves the domains of Ingresses itself",
 }
-_GROWTH = "variables, `envFrom`, mounted files and the ports of Services"
+_EXPANSION_CAUSES = "variables, `envFrom`, mounted files and the ports of Services"
 _COMPARISONS_PER_VALUE = 20
-_RIGHTS = ("Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding")
+_RBAC_KINDS = ("Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding")
 
 _VALUES_PER_ROUTE = 15
 _IMAGE_UPDATES = "hivemind.image-updates"
@@ -77,7 +83,7 @@ def translate_manifests(
     namespace: str,
     existing: Mapping[tuple[Kind, str], Mapping[str, Content]] = {},
     earlier: Mapping[str, AppSpec] = {},
-) -> Wanted:
+) -> DesiredObjects:
     """Translate `documents` into objects in `namespace`. The result's notes report differences from Kubernetes.
 
     Args:
@@ -87,7 +93,7 @@ def translate_manifests(
     Raises:
         TooLarge: the objects exceed the limits of `consensus.model.expansion`.
     """
-    return _Manifests(list(flatten_lists(documents)), namespace, existing, earlier).wanted()
+    return _ManifestTranslator(list(flatten_lists(documents)), namespace, existing, earlier).wanted()
 
 
 def flatten_lists(documents: Iterable[Any]) -> Iterator[Document]:
@@ -122,21 +128,21 @@ class _PortIndex:
         self.ports = ports
         self._first: dict[tuple[int | str | None, str], dict[str, Any]] = {}
         for port in ports:
-            self._note(port)
+            self._index_port(port)
 
-    def _note(self, port: dict[str, Any]) -> None:
+    def _index_port(self, port: dict[str, Any]) -> None:
         for target in (port["container_port"], port.get("name")):
             self._first.setdefault((target, port["protocol"]), port)
 
     def add(self, port: dict[str, Any]) -> None:
         self.ports.append(port)
-        self._note(port)
+        self._index_port(port)
 
     def find(self, target: int | str, protocol: str) -> dict[str, Any] | None:
         return self._first.get((target, protocol))
 
 
-class _Manifests:
+class _ManifestTranslator:
     def __init__(
         self, documents: Sequence[Document], namespace: str, existing: Contents, earlier: Mapping[str, AppSpec]
     ) -> None:
@@ -145,8 +151,8 @@ class _Manifests:
         self._existing = existing
         self._earlier = earlier
         self._notes: list[Note] = []
-        self._allowance = Allowance(_GROWTH)
-        self._specs_allowance = Allowance(_GROWTH)
+        self._allowance = Allowance(_EXPANSION_CAUSES)
+        self._specs_allowance = Allowance(_EXPANSION_CAUSES)
         self._contents: dict[tuple[Kind, str], dict[str, Content]] = {}
         self._labels: dict[str, Labels] = {}
         """The pod labels of each app, keyed by app name."""
@@ -163,7 +169,7 @@ class _Manifests:
     def _classes(self) -> StorageClasses:
         return StorageClasses(self._list_kind("StorageClass"), self._notes)
 
-    def wanted(self) -> Wanted:
+    def wanted(self) -> DesiredObjects:
         for document in self._documents:
             if not is_named(document):
                 self._notes.append(Note("object", "expected kind and metadata.name", refused=True))
@@ -177,7 +183,7 @@ class _Manifests:
         unsized = set()
         for kind in APPS:
             for document in self._list_kind(kind):
-                workload = None if _ends(document) else self._read_workload(document)
+                workload = None if _is_one_shot_pod(document) else self._read_workload(document)
                 if workload is not None:
                     name = document["metadata"]["name"].lower()
                     apps[name] = self._map_app(_format_place(document), name, kind, workload)
@@ -201,11 +207,11 @@ class _Manifests:
         self._add_routes(apps)
         self._add_budgets_and_scaling(apps)
         for name in apps.keys() & self._earlier.keys() - others.keys():
-            keep_others(apps[name], self._earlier[name])
+            keep_routes_and_scaling(apps[name], self._earlier[name])
         apps = {name: fields for name, fields in apps.items() if fields != others.get(name)}
         _free_domain_ports(apps, self._notes)
         jobs = dict(self._map_jobs())
-        self._note_others()
+        self._check_unsupported_kinds()
         specs = {name: self._validate(fields, AppSpec, f"app {name}") for name, fields in apps.items()}
         return self._make_result(
             {name: spec for name, spec in specs.items() if spec is not None},
@@ -222,12 +228,12 @@ class _Manifests:
         volumes: Mapping[str, Volume],
         unsized: frozenset[str],
         policies: Mapping[str, NetworkPolicy] = {},
-    ) -> Wanted:
+    ) -> DesiredObjects:
         def contents(kind: Kind) -> dict[str, ComposeContent]:
             owners = (keys for (of, _), keys in self._contents.items() if of == kind)
             return {each.name: each.content for keys in owners for each in keys.values() if not each.is_unset}
 
-        return Wanted(
+        return DesiredObjects(
             apps=apps,
             jobs=jobs,
             volumes=volumes,
@@ -279,7 +285,10 @@ class _Manifests:
 
     def _read_contents(self, kind: str, document: Document) -> None:
         of: Kind = "Secret" if kind == "Secret" else "ConfigMap"
-        keys, name = convert_or_note(document, Keys, _format_place(document), self._notes), document["metadata"]["name"]
+        keys, name = (
+            convert_or_note(document, KeyValueData, _format_place(document), self._notes),
+            document["metadata"]["name"],
+        )
         try:
             self._contents[of, name] = {} if keys is None else read_contents(of, name, keys)
         except ValueError as error:
@@ -291,7 +300,7 @@ class _Manifests:
         self._pods.append(template.spec)
         labels: Labels = (template.metadata.labels if template.metadata is not None else None) or {}
         contents = ChainMap(cast("dict[Any, Any]", self._contents), cast("dict[Any, Any]", self._existing))
-        mapping = PodMapping(place, template.spec, labels, contents, claims, self._allowance)
+        mapping = PodTranslator(place, template.spec, labels, contents, claims, self._allowance)
         fields = mapping.make_fields()
         # ConfigMap strings are shared until here, but encoding the spec copies them for each container.
         self._specs_allowance.spend_tree(fields)
@@ -327,7 +336,7 @@ class _Manifests:
         }
 
     def _map_jobs(self) -> Iterator[tuple[str, JobSpec | None]]:
-        for document in (*self._list_kind("Job"), *filter(_ends, self._list_kind("Pod"))):
+        for document in (*self._list_kind("Job"), *filter(_is_one_shot_pod, self._list_kind("Pod"))):
             workload = self._read_workload(document)
             if workload is not None:
                 name = document["metadata"]["name"].lower()
@@ -539,7 +548,7 @@ class _Manifests:
             if request is not None:
                 self._volume_policies[claimed.name] = request
             yield claimed.name, claimed
-        self._classes.note_unused()
+        self._classes.warn_about_unused()
         for pod in self._pods:
             for volume in pod.volumes or ():
                 if volume.nfs is not None:
@@ -566,7 +575,7 @@ class _Manifests:
             if policy is not None:
                 yield policy.name, policy
 
-    def _note_others(self) -> None:
+    def _check_unsupported_kinds(self) -> None:
         """Add a warning or refusal for each object of an unsupported kind."""
         known = {*APPS, "ConfigMap", "Secret", "Service", "Job", "CronJob", "PersistentVolumeClaim"}
         known |= {"PersistentVolume", "Ingress", "PodDisruptionBudget", "HorizontalPodAutoscaler", "NetworkPolicy"}
@@ -583,9 +592,9 @@ class _Manifests:
                 continue
             if kind in _IGNORED:
                 self._notes.append(Note(_format_place(document), _IGNORED[kind]))
-            elif kind in _RIGHTS and not uses_api:
+            elif kind in _RBAC_KINDS and not uses_api:
                 self._notes.append(Note(_format_place(document), _NO_EFFECT))
-            elif kind in _RIGHTS:
+            elif kind in _RBAC_KINDS:
                 self._notes.append(
                     Note(_format_place(document), "not supported: there is no Kubernetes API", refused=True)
                 )
@@ -608,7 +617,7 @@ def _drop_owned(documents: Sequence[Document]) -> Iterator[Document]:
             yield document
 
 
-def _ends(document: Document) -> bool:
+def _is_one_shot_pod(document: Document) -> bool:
     """Return whether the object is a Pod that runs to completion, like a Job's."""
     spec = document.get("spec")
     return document["kind"] == "Pod" and isinstance(spec, dict) and spec.get("restartPolicy") in ("Never", "OnFailure")

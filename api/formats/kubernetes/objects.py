@@ -343,7 +343,7 @@ class Claim(_Object, frozen=True, kw_only=True):
     spec: ClaimSettings = ClaimSettings()
 
 
-class Keys(_Object, frozen=True, kw_only=True):
+class KeyValueData(_Object, frozen=True, kw_only=True):
     """The data of a ConfigMap or a Secret."""
 
     data: dict[str, Text | None] | None = None

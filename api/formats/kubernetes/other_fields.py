@@ -10,7 +10,7 @@ from msgspec import Struct, inspect
 
 from api.deploy_engine.notes import Note
 
-_WITHOUT_EFFECT = frozenset((
+_SILENTLY_IGNORED = frozenset((
     "accessModes", "allocateLoadBalancerNodePorts", "apiVersion", "capacity", "clusterIPs",
     "fsGroupChangePolicy", "ipFamilies", "ipFamilyPolicy", "kind",
     "persistentVolumeReclaimPolicy", "podManagementPolicy", "preemptionPolicy",
@@ -45,7 +45,7 @@ def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
     """
     ignored = []
     for path, name, given in _find_unknown(value, _describe(kind), ""):
-        if name in _WITHOUT_EFFECT or given == _DEFAULTS.get(name):
+        if name in _SILENTLY_IGNORED or given == _DEFAULTS.get(name):
             continue
         if name in _REFUSED:
             yield Note(f"{place}.{path}", _REFUSED[name], refused=True)

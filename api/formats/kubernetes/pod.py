@@ -35,7 +35,7 @@ from api.formats.kubernetes.storage import make_share_volume
 from consensus.model.expansion import Allowance
 from consensus.model.quantity import is_count
 
-_FACTS = {
+_DOWNWARD_API_FIELDS = {
     "metadata.name": "name",
     "metadata.namespace": "namespace",
     "metadata.uid": "id",
@@ -53,7 +53,7 @@ _DEFAULT_MODE = 0o644
 _PULL = {"Always": "always", "IfNotPresent": "missing", "Never": "never"}
 
 
-class PodMapping:
+class PodTranslator:
     """Translator from one pod to the fields of an app or job spec. Methods may raise TooLarge.
 
     `notes` collects warnings and refusals for anything that behaves differently than on Kubernetes.
@@ -71,7 +71,7 @@ class PodMapping:
         self._volumes = {volume.name: volume for volume in pod.volumes or ()}
         self.notes: list[Note] = []
 
-    def _note(self, field: str, message: str, *, refused: bool = False) -> None:
+    def _add_note(self, field: str, message: str, *, refused: bool = False) -> None:
         self._allowance.spend(size=len(self._place) + len(field) + len(message), values=1)
         self.notes.append(Note(f"{self._place}.{field}", message, refused))
 
@@ -80,7 +80,7 @@ class PodMapping:
         try:
             return parse_quantity(value)
         except ValueError as error:
-            self._note(field, str(error), refused=True)
+            self._add_note(field, str(error), refused=True)
             return 0.0
 
     def make_fields(self) -> dict[str, Any]:
@@ -131,7 +131,7 @@ class PodMapping:
             return
         conditions = [each for term in required.node_selector_terms for each in term.match_expressions or ()]
         if len(required.node_selector_terms) > 1 or any(each.operator not in _CHOICES for each in conditions):
-            self._note("affinity.nodeAffinity", "ignored: expected one term with In and NotIn")
+            self._add_note("affinity.nodeAffinity", "ignored: expected one term with In and NotIn")
             return
         for each in conditions:
             if each.key not in _OPERATING_SYSTEM:
@@ -260,14 +260,14 @@ class PodMapping:
         elif source.field_ref is not None:
             path = source.field_ref.field_path
             label = _LABEL.fullmatch(path)
-            if path in _FACTS:
-                facts[name] = _FACTS[path]
+            if path in _DOWNWARD_API_FIELDS:
+                facts[name] = _DOWNWARD_API_FIELDS[path]
             elif label is not None and label[1] == "labels":
                 env[name] = self._labels.get(label[2]) or ""
             elif path == "spec.serviceAccountName":
                 env[name] = "default"
             else:
-                self._note(place, f"expected a field of the pod such as metadata.name, got {path!r}", refused=True)
+                self._add_note(place, f"expected a field of the pod such as metadata.name, got {path!r}", refused=True)
 
     def _expand_words(
         self, place: str, words: list[str] | None, env: Mapping[str, str], secrets: Collection[str]
@@ -281,7 +281,9 @@ class PodMapping:
             if match[1]:
                 return "$"
             if match[2] in secrets:
-                self._note(place, f"expected no secret in a text, got $({match[2]}); use the variable", refused=True)
+                self._add_note(
+                    place, f"expected no secret in a text, got $({match[2]}); use the variable", refused=True
+                )
             return self._allowance.spend_text(env.get(match[2], match[0]))
 
         return _REFERENCE.sub(value, text)
@@ -289,13 +291,13 @@ class PodMapping:
     def _find_keys(self, place: str, kind: Kind, name: str, optional: bool) -> Mapping[str, Content]:
         keys = self._contents.get((kind, name))
         if keys is None and not optional:
-            self._note(place, f"{kind} {name!r} is neither in the files nor in the namespace", refused=True)
+            self._add_note(place, f"{kind} {name!r} is neither in the files nor in the namespace", refused=True)
         return keys or {}
 
     def _find_key(self, place: str, kind: Kind, reference: KeyReference) -> Content | None:
         content = self._find_keys(place, kind, reference.name, reference.optional).get(reference.key)
         if content is None and not reference.optional and (kind, reference.name) in self._contents:
-            self._note(place, f"{kind} {reference.name!r} has no key {reference.key!r}", refused=True)
+            self._add_note(place, f"{kind} {reference.name!r} has no key {reference.key!r}", refused=True)
         return content
 
     # -- files
@@ -308,7 +310,7 @@ class PodMapping:
         path = _REFERENCE.sub(lambda match: match[1] or spend(env.get(match[2], match[0])), mount.sub_path_expr)
         if "$(" in path:
             expected = f"expected only variables with a `value`, got {mount.sub_path_expr!r}"
-            self._note(f"{place}.volumeMounts[{mount.name}].subPathExpr", expected, refused=True)
+            self._add_note(f"{place}.volumeMounts[{mount.name}].subPathExpr", expected, refused=True)
         return replace(mount, sub_path=path)
 
     def _map_mounts(self, place: str, mounts: Sequence[Mount]) -> dict[str, list[dict[str, Any]]]:
@@ -323,7 +325,7 @@ class PodMapping:
                 claim = {"name": mount.name, "mount_path": path, "per_replica": True}
                 fields["volumes"].append({**claim, **_drop_unset(read_only=mount.read_only, sub_path=mount.sub_path)})
             elif volume is None:
-                self._note(where, "the pod has no such volume", refused=True)
+                self._add_note(where, "the pod has no such volume", refused=True)
             elif volume.empty_dir is not None:
                 fields["scratch"].append(self._map_scratch(where, volume, mount, path))
             elif volume.persistent_volume_claim is not None:
@@ -353,7 +355,7 @@ class PodMapping:
         """Yield the (field, value) pairs that mount a configMap, secret or projected volume at `path`."""
         files = list(self._list_files(place, volume))
         if not files and not _is_optional(volume):
-            self._note(place, "expected a configMap, secret, emptyDir, hostPath, nfs or claim", refused=True)
+            self._add_note(place, "expected a configMap, secret, emptyDir, hostPath, nfs or claim", refused=True)
         part = posixpath.normpath(mount.sub_path or ".")
         empty, is_file = [], False
         for field, content, name, mode in files:
@@ -366,7 +368,7 @@ class PodMapping:
                 target = path if relative == "." else posixpath.join(path, relative)
                 yield field, {"name": content.name, "target": target, **self._map_access(mode)}
             elif relative == ".":
-                self._note(place, f"without the empty file {name}")
+                self._add_note(place, f"without the empty file {name}")
             else:
                 empty.append(relative)
         if not is_file and (empty or part == "." or any(name.startswith(f"{part}/") for _, _, name, _ in files)):
@@ -405,7 +407,7 @@ class PodMapping:
                 if content is not None:
                     yield field, content, item.path, mode if item.mode is None else item.mode
                 elif keys and not source.optional:
-                    self._note(place, f"{kind} {name!r} has no key {item.key!r}", refused=True)
+                    self._add_note(place, f"{kind} {name!r} has no key {item.key!r}", refused=True)
 
     def _map_scratch(self, where: str, volume: PodVolume, mount: Mount, path: str) -> dict[str, Any]:
         """Translate an emptyDir mount into a scratch mount. Each subPath becomes a separate scratch directory."""
@@ -425,7 +427,7 @@ class PodMapping:
         if target is None:
             return None
         if (probe.success_threshold or 1) > 1:
-            self._note(f"{place}.successThreshold", "ignored: one success is enough")
+            self._add_note(f"{place}.successThreshold", "ignored: one success is enough")
         seconds = {"interval": probe.period_seconds or 10, "timeout": probe.timeout_seconds or 1}
         return {
             **target,
@@ -447,7 +449,7 @@ class PodMapping:
             return {"grpc": {"port": handler.grpc.port, "service": handler.grpc.service or ""}}
         if handler.sleep is not None:
             return {"command": ["sleep", str(handler.sleep.seconds)]}
-        self._note(place, "expected exec, httpGet, tcpSocket or grpc", refused=True)
+        self._add_note(place, "expected exec, httpGet, tcpSocket or grpc", refused=True)
         return None
 
     def _map_resources(self, place: str, resources: Limits | None) -> dict[str, Any]:
@@ -460,7 +462,7 @@ class PodMapping:
                     fields[name + suffix] = kind(self._parse_quantity(f"{place}.resources", amounts[name]))
             devices = [name for name in amounts if "/" in name and not name.endswith("/gpu")]
             if devices:
-                self._note(f"{place}.resources", f"not supported: {', '.join(devices)}", refused=True)
+                self._add_note(f"{place}.resources", f"not supported: {', '.join(devices)}", refused=True)
         # Kubernetes uses the limit as the request if no request is given.
         for name in ("cpu", "memory"):
             if name not in fields and f"{name}_limit" in fields:
@@ -481,7 +483,7 @@ class PodMapping:
         vendor, count = wanted.pop()
         if wanted or count != int(count):
             message = "expected a whole number of one vendor's GPUs, the same in requests and limits"
-            self._note(place, message, refused=True)
+            self._add_note(place, message, refused=True)
             return {}
         return {"gpus": int(count), "gpu_vendor": vendor}
 
@@ -496,7 +498,7 @@ class PodMapping:
         if amount is None and resource == "cpu":
             return "1"
         if amount is None:
-            self._note(place, f"ignored: the container has no {reference.resource}")
+            self._add_note(place, f"ignored: the container has no {reference.resource}")
             return None
         unit = self._parse_quantity(place, reference.divisor or 1) or 1
         return str(math.ceil(round(self._parse_quantity(place, amount) / unit, 6)))
@@ -508,9 +510,9 @@ class PodMapping:
         non_root = own.run_as_non_root if own.run_as_non_root is not None else of_pod.run_as_non_root
         if user is None and group is not None:
             message = "without runAsUser the container runs as root, not as the image's user"
-            self._note(f"{place}.runAsGroup", message)
+            self._add_note(f"{place}.runAsGroup", message)
         elif non_root and not user:
-            self._note(f"{place}.runAsNonRoot", "not enforced: set runAsUser to a user other than 0")
+            self._add_note(f"{place}.runAsNonRoot", "not enforced: set runAsUser to a user other than 0")
         capabilities = own.capabilities
         names = str(user) if user is not None else "0" if group is not None else None
         return _drop_unset(

@@ -13,16 +13,16 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.compose.loader.references import FieldPath, format_path, map_references
 from api.formats.kubernetes.manifests import flatten_lists, read_metadata
 from consensus.model.expansion import limit_document
-from consensus.model.secret_references import GROWTH, describe_shown, fill, list_variables, mask
+from consensus.model.secret_references import EXPANSION_LIMIT_NAME, describe_exposure, fill, list_variables, mask
 
 
 def translate_filled(
-    objects: Sequence[Any], secret_values: Mapping[str, str], translate: Callable[[Sequence[Any]], Wanted]
-) -> Wanted:
+    objects: Sequence[Any], secret_values: Mapping[str, str], translate: Callable[[Sequence[Any]], DesiredObjects]
+) -> DesiredObjects:
     """Substitute `secret_values` into the fields that cannot hold references, then translate `objects`.
 
     `secret_values` is keyed by variable name. The resulting notes name the affected fields, but never quote a value.
@@ -40,10 +40,10 @@ def translate_filled(
         for name in filter(secret_values.__contains__, list_variables(text)):
             used[name] = secret_values[name]
             place = f"{kind} {metadata.name if metadata else ''}.{format_path(path)}"
-            notes.append(Note(place, describe_shown(name)))
+            notes.append(Note(place, describe_exposure(name)))
         return fill(text, secret_values)
 
-    with limit_document(GROWTH):
+    with limit_document(EXPANSION_LIMIT_NAME):
         filled = [map_references(each, partial(change, each)) for each in flatten_lists(objects)]
     wanted = translate(filled)
     return replace(wanted, notes=(*notes, *(replace(note, message=mask(note.message, used)) for note in wanted.notes)))

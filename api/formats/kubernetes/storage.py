@@ -30,7 +30,7 @@ def make_claimed_volumes(
     # Claims that name a volume are bound first.
     for name, claim in sorted(claims.items(), key=lambda item: item[1].volume_name is None):
         place = f"PersistentVolumeClaim {name}"
-        found, request = _find_fitting(name, claim, free), None
+        found, request = _find_matching_volume(name, claim, free), None
         if found is not None:
             fields = _translate_source(free.pop(found))
             if fields is None:
@@ -57,7 +57,7 @@ def make_share_volume(namespace: str, share: Share) -> Volume:
     return Volume(name=name, namespace=namespace, type="nfs", server=share.server, path=share.path, created_at_s=0.0)
 
 
-def _find_fitting(name: str, claim: ClaimSettings, free: Mapping[str, PersistentVolumeSettings]) -> str | None:
+def _find_matching_volume(name: str, claim: ClaimSettings, free: Mapping[str, PersistentVolumeSettings]) -> str | None:
     if claim.volume_name:
         return claim.volume_name if claim.volume_name in free else None
     reserved = (key for key, each in free.items() if each.claim_ref is not None and each.claim_ref.name == name)

@@ -11,18 +11,18 @@ from typing import Any
 
 from api.deploy_engine.notes import Note
 from api.deploy_engine.volume_policies import read_request
-from consensus.model.volume_group import MOST_COPIES, PolicyRequest
+from consensus.model.volume_group import MAX_COPIES, PolicyRequest
 
 PROVISIONER = "hivemind"
 _DEFAULT = "storageclass.kubernetes.io/is-default-class"
 _BUILT_IN = {
     "hivemind-pooled": PolicyRequest(pooled=True),
     "hivemind-1-copy": PolicyRequest(copies=1),
-    **{f"hivemind-{copies}-copies": PolicyRequest(copies=copies) for copies in range(2, MOST_COPIES + 1)},
+    **{f"hivemind-{copies}-copies": PolicyRequest(copies=copies) for copies in range(2, MAX_COPIES + 1)},
 }
 _MISSPELT = re.compile(r"hivemind.*(cop|pool)")
 _EXPECTED = (
-    f"expected hivemind-2-copies to hivemind-{MOST_COPIES}-copies, hivemind-1-copy, hivemind-pooled,"
+    f"expected hivemind-2-copies to hivemind-{MAX_COPIES}-copies, hivemind-1-copy, hivemind-pooled,"
     " or a StorageClass of these manifests"
 )
 
@@ -60,7 +60,7 @@ class StorageClasses:
             self._notes.append(Note(f"{place}.storageClassName", f"{_EXPECTED}, got {name[:70]!r}", refused=True))
         return self._requests.get(name)
 
-    def note_unused(self) -> None:
+    def warn_about_unused(self) -> None:
         """Warn about the classes that no claim uses. Call this after `find_request` has run for all claims."""
         message = "ignored: it applies only to claims in the same manifests, and none of these has it"
         self._notes += [Note(f"StorageClass {name}", message) for name in self._unused]

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.kubernetes.contents import Contents, list_existing_contents
-from api.specs.stored_inputs import rely_on
+from api.specs.stored_inputs import limit_to_author_permissions
 from consensus.model.versions import Versioned
-from consensus.queries.authors import find_author_rights
-from consensus.queries.delegates import has_power
+from consensus.queries.authors import find_author_permissions
+from consensus.queries.delegates import has_node_privileges
 
 
-def translate_with_stored(call: Call, namespace: str, translate: Callable[[Contents], Wanted]) -> Wanted:
+def translate_with_stored(
+    call: Call, namespace: str, translate: Callable[[Contents], DesiredObjects]
+) -> DesiredObjects:
     """Call `translate` with the namespace's stored ConfigMaps and Secrets, and return its result. Blocks.
 
     If a container with privileged access to its node depends on a key written by a user without such access, the
@@ -24,11 +26,11 @@ def translate_with_stored(call: Call, namespace: str, translate: Callable[[Conte
     wanted = translate(list_existing_contents(state, namespace))
     if wanted.refusals or not call.author.may_change_nodes:
         return wanted
-    powerful = [spec for spec in wanted.workloads if has_power(state, spec)]
+    powerful = [spec for spec in wanted.workloads if has_node_privileges(state, spec)]
     foreign: list[Versioned] = []
 
     def keep(row: Versioned) -> bool:
-        is_trusted = find_author_rights(state, row) == "nodes"
+        is_trusted = find_author_permissions(state, row) == "nodes"
         if not is_trusted:
             foreign.append(row)
         return is_trusted
@@ -36,5 +38,5 @@ def translate_with_stored(call: Call, namespace: str, translate: Callable[[Conte
     without = list(translate(list_existing_contents(state, namespace, keep)).workloads) if powerful else []
     if any(spec not in without for spec in powerful):
         for row in foreign:
-            rely_on(call, row, namespace)
+            limit_to_author_permissions(call, row, namespace)
     return wanted

@@ -18,19 +18,19 @@ MAX_UNREAD = 10
 
 Further messages wait in hypercorn's queue, and then in the socket buffers.
 """
-_ROOM = "hivemind.room"
+_CAPACITY_KEY = "hivemind.room"
 
 
 class Websocket(TrioWebsocket):
     async def receive(self) -> str | bytes:
         message = await super().receive()
-        _room(self.scope).release()
+        _get_queue_capacity(self.scope).release()
         return message
 
 
 class WebsocketConnection(TrioASGIWebsocketConnection):
     async def __call__(self, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
-        cast("dict[str, Any]", self.scope)[_ROOM] = trio.Semaphore(MAX_UNREAD)
+        cast("dict[str, Any]", self.scope)[_CAPACITY_KEY] = trio.Semaphore(MAX_UNREAD)
 
         async def receive_next() -> ASGIReceiveEvent:
             event = await receive()
@@ -39,7 +39,7 @@ class WebsocketConnection(TrioASGIWebsocketConnection):
                 connected.cancel()
                 await trio.sleep_forever()
             elif event["type"] == "websocket.receive":
-                await _room(self.scope).acquire()
+                await _get_queue_capacity(self.scope).acquire()
                 if event.get("bytes") == b"":
                     # The library passes on the value of "text" without checking its type.
                     return {"type": "websocket.receive", "bytes": None, "text": b""}  # type: ignore[typeddict-item]
@@ -49,5 +49,5 @@ class WebsocketConnection(TrioASGIWebsocketConnection):
             await super().__call__(receive_next, send)
 
 
-def _room(scope: Any) -> trio.Semaphore:
-    return cast("trio.Semaphore", scope[_ROOM])
+def _get_queue_capacity(scope: Any) -> trio.Semaphore:
+    return cast("trio.Semaphore", scope[_CAPACITY_KEY])

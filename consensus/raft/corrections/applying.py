@@ -13,14 +13,14 @@ from typing import Any
 import structlog
 
 from ..errors import ApplyFailed
-from ..library import Library
+from ..library import SyncObjBase
 from ..library_types import FAIL_REASON, Callback
 from ..record import MEMBERSHIP, REGULAR, Entry
 
 _log = structlog.get_logger()
 
 
-class Applying(Library):
+class Applying(SyncObjBase):
     """Mixin that applies committed entries. Paused by `applying_held` while the state is being replaced."""
 
     def __init__(self, **parts: Any) -> None:
@@ -57,7 +57,7 @@ class Applying(Library):
                     self.answer(callback, None, FAIL_REASON.DISCARDED)
         return False
 
-    def forget_waiting(self, index: int) -> None:
+    def fail_skipped_proposals(self, index: int) -> None:
         """Fail the proposals up to `index` with an unknown outcome, because a snapshot skipped their entries."""
         # A partly applied entry was based on the replaced state, so discard it.
         self._unfinished = None

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..library import Library
+from ..library import SyncObjBase
 from ..library_types import Node
 
 
-class Commitment(Library):
+class Commitment(SyncObjBase):
     """Advances the commit index, and steps down without a quorum. Acts only at the leader."""
 
     def __init__(self, **parts: Any) -> None:

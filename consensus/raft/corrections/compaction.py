@@ -18,27 +18,27 @@ import structlog
 import trio
 
 from ..errors import StorageDamaged
-from ..library import Library
+from ..library import SyncObjBase
 from ..library_types import Message, Node
 from ..snapshot import SnapshotHeader, base_entry, read_snapshot
-from ..snapshot_store import SnapshotReceiving
+from ..snapshot_store import IncomingSnapshot
 
 _log = structlog.get_logger()
 
 
-async def _free_in_pieces(replaced: Iterable[object]) -> None:
+async def _free_in_chunks(replaced: Iterable[object]) -> None:
     """Free a replaced state in chunks, yielding to the event loop after each."""
     for _ in replaced:
         await trio.lowlevel.checkpoint()
 
 
-class Compaction(Library):
+class Compaction(SyncObjBase):
     """Mixin that takes snapshots, and receives and installs the leader's. `Replication` sends them."""
 
     def __init__(self, **parts: Any) -> None:
         self.snapshot_lock: AbstractAsyncContextManager[Any] = trio.Lock()
         self.in_thread: Callable[..., Awaitable[Any]] = trio.to_thread.run_sync
-        self._receiving: SnapshotReceiving | None = None
+        self._receiving: IncomingSnapshot | None = None
         self._installing = False
         self._making = False
         self.start_soon: Callable[..., None] | None = None
@@ -106,7 +106,7 @@ class Compaction(Library):
             return
         index = message["snapshot"]
         if index <= self.raftLastApplied:
-            self._answer_chunk(node, message, offset=0, done=True)
+            self._acknowledge_chunk(node, message, offset=0, done=True)
             return
         try:
             receiving = self._write_chunk(index, message)
@@ -115,12 +115,12 @@ class Compaction(Library):
             self._drop_receiving()
             return
         if not receiving.is_complete:
-            self._answer_chunk(node, message, offset=receiving.offset, done=False)
+            self._acknowledge_chunk(node, message, offset=receiving.offset, done=False)
         elif self.start_soon is not None:
             self._installing = True
             self.start_soon(self._install, receiving, node, message)
 
-    def _write_chunk(self, index: int, message: Message) -> SnapshotReceiving:
+    def _write_chunk(self, index: int, message: Message) -> IncomingSnapshot:
         """Write a chunk to the incoming snapshot.
 
         Raises `OSError` if the disk is full. The leader resends the chunk later.
@@ -132,7 +132,7 @@ class Compaction(Library):
         receiving.write(message["offset"], message["data"])
         return receiving
 
-    def _answer_chunk(self, node: Node, message: Message, *, offset: int, done: bool) -> None:
+    def _acknowledge_chunk(self, node: Node, message: Message, *, offset: int, done: bool) -> None:
         answer = {"type": "snapshot_answer", "snapshot": message["snapshot"], "offset": offset, "done": done}
         self.transport.send(node, answer | {"exchange": message["exchange"]})
 
@@ -141,12 +141,14 @@ class Compaction(Library):
         if receiving is not None:
             receiving.close()
 
-    async def _install(self, receiving: SnapshotReceiving, node: Node, message: Message) -> None:
+    async def _install(self, receiving: IncomingSnapshot, node: Node, message: Message) -> None:
         term = self.raftCurrentTerm
         try:
             async with self.snapshot_lock:
                 snapshot = await self.in_thread(self.snapshots.install, receiving)
-                replaced = self._adopt(snapshot.header, await self.in_thread(self.fsm.load, snapshot.state))
+                replaced = self._switch_to_snapshot(
+                    snapshot.header, await self.in_thread(self.fsm.load, snapshot.state)
+                )
         except StorageDamaged as error:
             _log.warning("raft_snapshot_damaged_on_the_way", node_id=self.node_id, error=str(error))
             return
@@ -157,9 +159,9 @@ class Compaction(Library):
             self._drop_receiving()
             self._installing = False
         if self.raftCurrentTerm == term:
-            self.durability.hold(lambda: self._answer_chunk(node, message, offset=0, done=True))
+            self.durability.hold(lambda: self._acknowledge_chunk(node, message, offset=0, done=True))
         self.pump_soon()
-        await _free_in_pieces(replaced)
+        await _free_in_chunks(replaced)
 
     async def replace_state(self, path: Path) -> int:
         """Replace the state and the stored snapshot with the snapshot file `path`, and return its index.
@@ -176,11 +178,11 @@ class Compaction(Library):
                 raise ValueError(f"the state is of index {index}, but {self.raftLastApplied} is applied here")
             put_in_place = await self.in_thread(self.fsm.load, snapshot.state)
             await self.in_thread(self.snapshots.adopt, path)
-            replaced = self._adopt(snapshot.header, put_in_place, replacing=True)
-        await _free_in_pieces(replaced)
+            replaced = self._switch_to_snapshot(snapshot.header, put_in_place, replacing=True)
+        await _free_in_chunks(replaced)
         return index
 
-    def _adopt(
+    def _switch_to_snapshot(
         self, header: SnapshotHeader, put_in_place: Callable[[], Iterable[object]], *, replacing: bool = False
     ) -> Iterable[object]:
         """Switch to a snapshot that is already on disk, keeping the log entries that follow it.
@@ -200,8 +202,8 @@ class Compaction(Library):
         else:
             log.reset(base_entry(header))
             self.voter_history.restart(header.index, header.voters)
-            self.follow_voters()
+            self.sync_voters()
         self.committed_voters_index, self.committed_voters = header.index, header.voters
-        self.forget_waiting(header.index)
+        self.fail_skipped_proposals(header.index)
         _log.info("raft_snapshot_installed", node_id=self.node_id, index=header.index)
         return replaced

@@ -16,7 +16,7 @@ from typing import Any
 
 import structlog
 
-from ..library import Library
+from ..library import SyncObjBase
 from ..library_types import CANDIDATE, FOLLOWER, Message, Node
 
 _log = structlog.get_logger()
@@ -27,7 +27,7 @@ _MAX_ALLOWANCE_S = 10.0
 """Cap on that wait: a sync delayed by a full disk or a paused process says nothing about other voters."""
 
 
-class Elections(Library):
+class Elections(SyncObjBase):
     """Mixin that moves this node between the follower, candidate and leader roles."""
 
     def __init__(self, **parts: Any) -> None:
@@ -65,12 +65,12 @@ class Elections(Library):
             if self._SyncObj__raftState != CANDIDATE or self.clock() >= self._deadline_s:
                 self.campaign(transfer=False)
         elif self.clock() >= self._deadline_s:
-            self._set_deadline()
+            self._reset_election_timer()
             self._forget_leader()
-            self._ask_pre_votes()
+            self._request_pre_votes()
         elif self._suspicion_s is not None and self.clock() >= self._suspicion_s:
             self._suspicion_s = math.inf
-            self._ask_pre_votes()
+            self._request_pre_votes()
 
     def suspect_leader(self) -> None:
         """Schedule an early election because the leader refused a reconnection, as when its process was killed.
@@ -93,13 +93,13 @@ class Elections(Library):
         """Start a new term and request votes. `transfer` is true if the leader asked for this election."""
         self.elections += 1
         self._pre_votes = None
-        self._set_deadline()
+        self._reset_election_timer()
         self._SyncObj__raftLeader = None
         self._SyncObj__setState(CANDIDATE)
         self._store_vote(self.raftCurrentTerm + 1, self.node_id)
         self._votes = set()
         term = self.raftCurrentTerm
-        self._ask("request_vote", term, transfer=transfer)
+        self._request_votes("request_vote", term, transfer=transfer)
         self.durability.hold(lambda: self.on_vote(self.node_id, term))
 
     def step_down(self, term: int, why: str) -> None:
@@ -114,7 +114,7 @@ class Elections(Library):
         if term > self.raftCurrentTerm:
             self._store_vote(term, None)
         self._SyncObj__setState(FOLLOWER)
-        self._set_deadline()
+        self._reset_election_timer()
 
     # Messages from a leader.
 
@@ -155,7 +155,7 @@ class Elections(Library):
         answer = {"type": "pre_vote_answer", "term": term, "granted": granted, "current": self.raftCurrentTerm}
         self.transport.send(node, answer)
 
-    def on_pre_vote_answer(self, node: Node, message: Message) -> None:
+    def on_pre_vote_response(self, node: Node, message: Message) -> None:
         """Count a pre-vote response, and start a real election once a quorum has granted its pre-vote."""
         if not message["granted"]:
             if message["current"] > self.raftCurrentTerm and not self._isLeader():
@@ -180,7 +180,7 @@ class Elections(Library):
         if self._is_up_to_date(message):
             if self._SyncObj__votedForNodeId is None:
                 self._store_vote(term, node.id)
-            self._set_deadline()
+            self._reset_election_timer()
             self.transport.send(node, {"type": "response_vote", "term": term})
 
     def on_vote(self, voter: str, term: int) -> None:
@@ -223,14 +223,14 @@ class Elections(Library):
             if self._syncing is token:
                 self._syncing, now_s = None, self.clock()
                 self._undisturbed_until_s = now_s + min(_MAX_ALLOWANCE_S, _SYNC_ALLOWANCE * (now_s - began_s))
-                self._set_deadline()
+                self._reset_election_timer()
                 self.pump_soon()
 
         self.durability.hold(resume)
 
     def _end_election(self) -> None:
         self._syncing, self._undisturbed_until_s, self._leaderless_terms = None, 0.0, 0
-        self._set_deadline()
+        self._reset_election_timer()
 
     def _may_campaign(self) -> bool:
         return self._syncing is None and not self.storage_full and self._may_lead()
@@ -247,7 +247,7 @@ class Elections(Library):
         known_committed = max(self.raftCommitIndex, self.committed_voters_index)
         return history.latest_index > known_committed and self.node_id in history.at(history.latest_index - 1)
 
-    def _set_deadline(self) -> None:
+    def _reset_election_timer(self) -> None:
         """Draw a new random election timeout. For speed, heartbeats reuse the timeout and only move the deadline."""
         settings = self.settings
         # One split vote is bad luck. More of them mean that the timeout is too short.
@@ -260,15 +260,15 @@ class Elections(Library):
             self._SyncObj__raftLeader = None
             self._SyncObj__onLeaderChanged()
 
-    def _ask(self, kind: str, term: int, *, transfer: bool = False) -> None:
+    def _request_votes(self, kind: str, term: int, *, transfer: bool = False) -> None:
         last = self.journal.last
         for node in self._SyncObj__otherNodes:
             message = {"type": kind, "term": term, "last_log_index": last.index, "last_log_term": last.term}
             self.transport.send(node, message | {"transfer": transfer})
 
-    def _ask_pre_votes(self) -> None:
+    def _request_pre_votes(self) -> None:
         self._pre_votes = {self.node_id}
-        self._ask("pre_vote", self.raftCurrentTerm + 1)
+        self._request_votes("pre_vote", self.raftCurrentTerm + 1)
 
     def _leader_is_fresh(self) -> bool:
         if self._isLeader():

@@ -17,7 +17,7 @@ from ..follower_progress import FollowerProgress
 from ..library_types import Message, Node
 from .replication import Replication
 
-_ROUNDS_A_HEARTBEAT = 4
+_ROUNDS_PER_HEARTBEAT = 4
 
 
 class FanOut(Replication):
@@ -56,21 +56,21 @@ class FanOut(Replication):
             return math.inf
         if self.raftCommitIndex > self._round_commit:
             return self._round_began_s + learners * self.settings.learner_pace_s
-        return self._round_began_s + self.settings.learner_heartbeat_s / _ROUNDS_A_HEARTBEAT
+        return self._round_began_s + self.settings.learner_heartbeat_s / _ROUNDS_PER_HEARTBEAT
 
-    def last_for(self, node: Node) -> int:
+    def last_sendable_index(self, node: Node) -> int:
         if node in self._SyncObj__otherNodes:
-            return super().last_for(node)
+            return super().last_sendable_index(node)
         committed: int = self.raftCommitIndex
         return committed
 
-    def on_append_answer(self, node: Node, progress: FollowerProgress, message: Message) -> None:
-        super().on_append_answer(node, progress, message)
-        self._continue_with(node)
+    def on_append_response(self, node: Node, progress: FollowerProgress, message: Message) -> None:
+        super().on_append_response(node, progress, message)
+        self._requeue_if_behind(node)
 
-    def on_snapshot_answer(self, node: Node, progress: FollowerProgress, message: Message) -> None:
-        super().on_snapshot_answer(node, progress, message)
-        self._continue_with(node)
+    def on_snapshot_response(self, node: Node, progress: FollowerProgress, message: Message) -> None:
+        super().on_snapshot_response(node, progress, message)
+        self._requeue_if_behind(node)
 
     def _SyncObj__onBecomeLeader(self) -> None:
         self._round.clear()
@@ -81,7 +81,7 @@ class FanOut(Replication):
         super()._SyncObj__onReadonlyNodeConnected(node)
         self._round.append(node)
 
-    def _continue_with(self, node: Node) -> None:
+    def _requeue_if_behind(self, node: Node) -> None:
         """Queue a learner again if it still lacks entries of this round."""
         if node in self._SyncObj__readonlyNodes and self._SyncObj__raftNextIndex[node] <= self._round_commit:
             self._round.append(node)

@@ -13,12 +13,12 @@ from __future__ import annotations
 from typing import Any
 
 from ..errors import LogDiverged
-from ..library import Library
+from ..library import SyncObjBase
 from ..library_types import Message, Node
 from ..record import Entry
 
 
-class LogMatching(Library):
+class LogMatching(SyncObjBase):
     """Mixin that handles the leader's appends on a follower."""
 
     def __init__(self, **parts: Any) -> None:
@@ -49,7 +49,7 @@ class LogMatching(Library):
         while entries and log.holds(verified + 1) and log.at(verified + 1).term == entries[0].term:
             if log.at(verified + 1).command != entries[0].command:
                 # A sole voter whose disk was restored to an older state reuses the same terms for different entries.
-                self._object(node, verified + 1)
+                self._report_divergence(node, verified + 1)
                 return
             verified += 1
             del entries[0]
@@ -59,7 +59,7 @@ class LogMatching(Library):
                 self._SyncObj__sendNextNodeIdx(node, success=True, nextNodeIdx=verified + 1)
             return
         if verified < self.raftCommitIndex:
-            self._object(node, verified + 1)
+            self._report_divergence(node, verified + 1)
             return
         message["prevLogIdx"], message["prevLogTerm"] = verified, log.at(verified).term
         # The library unpacks and indexes each entry, which is quicker with the lists of the message.
@@ -67,7 +67,7 @@ class LogMatching(Library):
         message["commit_index"] = min(message["commit_index"], entries[-1].index)
         self.pass_to_library(node, message)
 
-    def _object(self, node: Node, index: int) -> None:
+    def _report_divergence(self, node: Node, index: int) -> None:
         """Report to the leader that its log has diverged at entry `index`. Raises `LogDiverged` the second time."""
         if self._has_objected:
             raise LogDiverged(node.id, index, self.snapshots.path.parent)

@@ -9,19 +9,19 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from ..library import Library
+from ..library import SyncObjBase
 from ..library_types import FAIL_REASON, Callback, Node
 from ..record import Entry
 from ..voter_set import VoterChange, change_voters, decode_change, encode_change
 
 
-class Membership(Library):
+class Membership(SyncObjBase):
     """Mixin that adds and removes voters, and keeps PySyncObj's node sets in sync with the log's voter set."""
 
     def __init__(self, **parts: Any) -> None:
         super().__init__(**parts)
         self.journal.added = self._entry_added
-        self.journal.cut = self._log_cut
+        self.journal.cut = self._on_log_truncated
 
     def propose_change(self, kind: Literal["add", "rem"], node_id: str, callback: Callback) -> None:
         """Queue a membership change. `callback` gets REQUEST_DENIED if the change is not possible now."""
@@ -39,7 +39,7 @@ class Membership(Library):
         """
         return bool(self.raftLastApplied >= (self._SyncObj__noopIDx or 0))
 
-    def follow_voters(self) -> None:
+    def sync_voters(self) -> None:
         """Update PySyncObj's node sets to match the newest voter set in the log."""
         wanted = {Node(voter) for voter in self.voter_history.latest} - {self._SyncObj__selfNode}
         for node in wanted - self._SyncObj__otherNodes:
@@ -66,11 +66,11 @@ class Membership(Library):
         change = decode_change(entry.command)
         if change is not None:
             self.voter_history.append(entry.index, change.voters)
-            self.follow_voters()
+            self.sync_voters()
 
-    def _log_cut(self, last_index: int) -> None:
+    def _on_log_truncated(self, last_index: int) -> None:
         self.voter_history.cut(last_index)
-        self.follow_voters()
+        self.sync_voters()
 
     def _SyncObj__parseChangeClusterRequest(self, command: bytes) -> VoterChange | None:
         return decode_change(command)
@@ -84,5 +84,5 @@ class Membership(Library):
         return change == change_voters(self.voter_history.latest, change.kind, change.node_id)
 
     def _SyncObj__doChangeCluster(self, change: VoterChange, reverse: bool = False) -> bool:
-        """Do nothing: `follow_voters` has already applied the change."""
+        """Do nothing: `sync_voters` has already applied the change."""
         return True

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from ..library import Library
+from ..library import SyncObjBase
 from ..library_types import Message, Node
-from ..messages import RELAYING
+from ..messages import RELAY_MESSAGE_TYPES
 
 
-class Relaying(Library):
+class Relaying(SyncObjBase):
     """Mixin that requests relays for this node, and relays messages for other nodes."""
 
     def __init__(self, **parts: Any) -> None:
@@ -30,7 +30,7 @@ class Relaying(Library):
             # Learners ask only about the leader, so that hundreds of them do not all ask about a voter that is down.
             unlinked &= {leader.id}
         transport.expire_routes()
-        targets = transport.relays.choose_wanted(unlinked, self.clock())
+        targets = transport.relays.choose_targets(unlinked, self.clock())
         if targets and self.may_relay():
             for node_id in transport.list_linked_voters():
                 transport.send(Node(node_id), {"type": "relay_request", "targets": targets})
@@ -59,7 +59,7 @@ class Relaying(Library):
             self.transport.send(Node(message["to"]), {"type": "relayed", "sender": node.id, "body": message["body"]})
 
     def on_relayed(self, message: Message) -> None:
-        if message["body"].get("type") not in RELAYING and message["sender"] != self.node_id:
+        if message["body"].get("type") not in RELAY_MESSAGE_TYPES and message["sender"] != self.node_id:
             self.receive(message["sender"], message["body"])
 
     def list_broken_links(self) -> set[tuple[str, str]]:

@@ -13,16 +13,16 @@ import math
 from typing import Any
 
 from ..follower_progress import FollowerProgress
-from ..library import Library
+from ..library import SyncObjBase
 from ..library_types import Message, Node
 from ..record import Entry
 
-_NEARLY = 0.9
-_BATCH_ENTRIES = 8
+_EARLY_HEARTBEAT_FACTOR = 0.9
+_EAGER_COMMIT_ENTRIES = 8
 """If this many entries commit at once, voters are notified immediately, to apply them in parallel."""
 
 
-class Replication(Library):
+class Replication(SyncObjBase):
     """Mixin that sends entries, snapshots and heartbeats to followers. Acts only on the leader."""
 
     def __init__(self, **parts: Any) -> None:
@@ -44,7 +44,7 @@ class Replication(Library):
         """Send any due entries, heartbeats and commit index to the connected voters."""
         now_s = self.clock()
         if self.raftCommitIndex > self._commit_news:
-            is_batch = self.raftCommitIndex - self._commit_news >= _BATCH_ENTRIES
+            is_batch = self.raftCommitIndex - self._commit_news >= _EAGER_COMMIT_ENTRIES
             self._commit_news = self.raftCommitIndex
             self.news_due_s = now_s if is_batch else now_s + self.settings.commit_news_s
         for node in self._SyncObj__otherNodes & self._SyncObj__connectedNodes:
@@ -60,7 +60,7 @@ class Replication(Library):
             if self._lacks_commit(node, progress):
                 self._send_commit(node, progress)
 
-    def is_awaiting_answers(self) -> bool:
+    def is_awaiting_responses(self) -> bool:
         """Return whether any voter has a request in flight."""
         return any(self._progress_of(node).in_flight is not None for node in self._SyncObj__otherNodes)
 
@@ -85,7 +85,7 @@ class Replication(Library):
         agreeing = {node.id for node, progress in self.progress.items() if progress.answered > exchange}
         return self.is_quorum(agreeing | {self.node_id})
 
-    def note_answer(self, node: Node, message: Message) -> FollowerProgress | None:
+    def record_response(self, node: Node, message: Message) -> FollowerProgress | None:
         """Record a follower's response, and return that follower's progress.
 
         Return None if the response is from another term, or its sender is not a follower.
@@ -107,12 +107,12 @@ class Replication(Library):
             progress.is_link_proven = True
         return progress
 
-    def on_append_answer(self, node: Node, progress: FollowerProgress, message: Message) -> None:
+    def on_append_response(self, node: Node, progress: FollowerProgress, message: Message) -> None:
         """Update the follower's match index, or the index to try next if its log differs."""
         match_index, next_index = self._SyncObj__raftMatchIndex, self._SyncObj__raftNextIndex
         wanted = message["next_node_idx"]
         if not message["success"]:
-            self._look_for_reversion(node, progress, message)
+            self._check_for_reversion(node, progress, message)
         if message["success"]:
             match_index[node] = max(match_index[node], wanted - 1)
             next_index[node] = match_index[node] + 1
@@ -124,12 +124,12 @@ class Replication(Library):
         elif message["reset"]:
             next_index[node] = max(match_index[node] + 1, min(wanted, self.journal.last.index + 1))
 
-    def note_leader_log(self, node: Node, message: Message) -> None:
+    def record_leader_log(self, node: Node, message: Message) -> None:
         """Record how much of the log the leader has on disk, to detect if it later returns with less."""
         if isinstance(durable := message.get("durable_index"), int):
             self._acknowledged[node.id] = min(durable, message["commit_index"])
 
-    def _look_for_reversion(self, node: Node, progress: FollowerProgress, message: Message) -> None:
+    def _check_for_reversion(self, node: Node, progress: FollowerProgress, message: Message) -> None:
         """Check a rejected append for evidence that the follower's or this node's log has lost committed entries.
 
         Older versions send neither `objects` nor `last_log_index`.
@@ -146,7 +146,7 @@ class Replication(Library):
             if last > 1:
                 self.reversions[node.id] = f"its log had entry {had}, and now ends at {last}"
 
-    def on_snapshot_answer(self, node: Node, progress: FollowerProgress, message: Message) -> None:
+    def on_snapshot_response(self, node: Node, progress: FollowerProgress, message: Message) -> None:
         """Continue the snapshot at the follower's offset, or resume appends once the follower has installed it."""
         snapshot = progress.snapshot
         if snapshot is None or snapshot.index != message["snapshot"]:
@@ -195,10 +195,10 @@ class Replication(Library):
             if next_index <= self.journal.first.index:
                 if self._send_chunk(node, progress, now_s):
                     return
-            elif next_index <= (last := self.last_for(node)) or not self._SyncObj__raftMatchIndex[node]:
+            elif next_index <= (last := self.last_sendable_index(node)) or not self._SyncObj__raftMatchIndex[node]:
                 self._send_entries(node, progress, now_s, next_index, last)
                 return
-        if self._owes_heartbeat(node, progress, now_s):
+        if self._is_heartbeat_due(node, progress, now_s):
             self._send(node, progress, now_s, self._heartbeat(node))
         elif progress.in_flight is None and self._lacks_commit(node, progress) and self._may_send_commit(node, now_s):
             # If a request is in flight, the message that follows its response carries the commit index instead.
@@ -216,15 +216,15 @@ class Replication(Library):
         """
         return now_s >= self.news_due_s or node not in self._SyncObj__otherNodes
 
-    def last_for(self, node: Node) -> int:
+    def last_sendable_index(self, node: Node) -> int:
         """Return the index of the newest entry that may be sent to `node` now."""
         return self.journal.last.index
 
-    def _owes_heartbeat(self, node: Node, progress: FollowerProgress, now_s: float) -> bool:
+    def _is_heartbeat_due(self, node: Node, progress: FollowerProgress, now_s: float) -> bool:
         is_voter = node in self._SyncObj__otherNodes
         period_s = self.settings.heartbeat_s if is_voter else self.settings.learner_heartbeat_s
         # A little early, so that one tick sends all heartbeats that are due at about the same time.
-        if now_s - progress.last_sent_s >= _NEARLY * period_s:
+        if now_s - progress.last_sent_s >= _EARLY_HEARTBEAT_FACTOR * period_s:
             return True
         return is_voter and progress.last_exchange <= self._confirm_after
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..library import Library
+from ..library import SyncObjBase
 from ..library_types import Node
 
 
-class Transfer(Library):
+class LeadershipTransfer(SyncObjBase):
     """Mixin that holds back new commands until the successor has the whole log, then asks it to campaign."""
 
     def __init__(self, **parts: Any) -> None:
@@ -32,7 +32,7 @@ class Transfer(Library):
         """Accept commands again, whether or not the transfer succeeded."""
         self.transferring = False
 
-    def transfer_if_level(self) -> None:
+    def transfer_if_caught_up(self) -> None:
         """Ask the successor to campaign if it has the whole log. Repeats this after an election timeout."""
         if not self.transferring or not self._isLeader():
             return

@@ -31,8 +31,16 @@ USER_ID = 65530
 _ACCOUNT = "hivemind@localhost"
 """The name of the account in lego's working directory. It is sent only to the relay."""
 _HELP_TIMEOUT_S = 30.0
-_OF_DAEMON = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy", "SSL_CERT_FILE")
-_NOWHERE = "/nonexistent"
+_INHERITED_VARIABLES = (
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+    "http_proxy",
+    "https_proxy",
+    "no_proxy",
+    "SSL_CERT_FILE",
+)
+_NONEXISTENT_PATH = "/nonexistent"
 
 
 def find_lego() -> str | None:
@@ -100,15 +108,15 @@ class Lego:
         raise AcmeError(f"domains.dns_provider: {self.path} has not responded within {_HELP_TIMEOUT_S:g} s")
 
     async def _run(self, arguments: Sequence[str], variables: Mapping[str, str], folder: str, **options: Any) -> str:
-        inherited = {name: os.environ[name] for name in _OF_DAEMON if name in os.environ}
+        inherited = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
         if os.geteuid() == 0:
             options |= {"user": USER_ID, "group": USER_ID, "extra_groups": []}
         try:
-            await trio.to_thread.run_sync(_hand_over, Path(folder))
+            await trio.to_thread.run_sync(_chown_to_lego_user, Path(folder))
             done = await trio.run_process(
                 oom_scores.unprotected([self.path, *arguments]),
                 # The libraries of some providers run programs such as `az`, or read logins in the home directory.
-                env={**variables, **inherited, "PATH": _NOWHERE, "HOME": _NOWHERE},
+                env={**variables, **inherited, "PATH": _NONEXISTENT_PATH, "HOME": _NONEXISTENT_PATH},
                 cwd=folder,
                 capture_stdout=True,
                 stderr=subprocess.STDOUT,
@@ -139,7 +147,7 @@ def _prepare_folder(folder: Path, relay: Relay, key_file: int, is_version_5: boo
         (account / "account.json").write_bytes(msgspec.json.encode({"id": _ACCOUNT, "email": _ACCOUNT}))
 
 
-def _hand_over(folder: Path) -> None:
+def _chown_to_lego_user(folder: Path) -> None:
     if os.geteuid() == 0:
         # Change the folder's owner last, so that nobody else can modify its contents in the meantime.
         for path in [*folder.rglob("*"), folder]:

@@ -12,7 +12,7 @@ import structlog
 import trio
 
 from hivemind.certificates.acme import AcmeClient, AcmeError
-from hivemind.certificates.dns_lookups import DnsLookups, name_record
+from hivemind.certificates.dns_lookups import DnsLookups, challenge_record_name
 from hivemind.certificates.dns_records import compute_record_value
 from hivemind.certificates.lego.program import Lego
 from hivemind.certificates.lego.relay import HOST, POLL_S, Relay
@@ -23,12 +23,12 @@ log = structlog.get_logger()
 SET_TIMEOUT_S = 600.0
 """The timeout for setting a record. Some providers respond only once their name servers have the record."""
 _REMOVAL_TIMEOUT_S = 15 * POLL_S + 120.0
-_HURRIED_REMOVAL_S = 5.0
+_SHUTDOWN_REMOVAL_TIMEOUT_S = 5.0
 """The shorter timeout for removing a record, used when the daemon is stopping or has lost leadership."""
 _PROGRESS = re.compile(r"\[INFO]|\bINFO\b")
 _TIMESTAMP = re.compile(r"^\d{4}[-/][-/\d]+[ T][\d:.+Z-]+ ")
 _NOT_REMOVED = re.compile(r"cleaning up failed.*", re.IGNORECASE)
-_LONGEST_REASON = 600
+_MAX_REASON_CHARACTERS = 600
 
 
 class LegoRecords:
@@ -58,9 +58,9 @@ class LegoRecords:
         """
         lego = Lego()
         variables = await self._read_variables(lego)
-        name = await self._lookups.follow_aliases(name_record(domain))
+        name = await self._lookups.follow_aliases(challenge_record_name(domain))
         # Without this, lego would also follow a CNAME that comes from a wildcard.
-        own = {"LEGO_DISABLE_CNAME_SUPPORT": "true"} if name == name_record(domain) else {}
+        own = {"LEGO_DISABLE_CNAME_SUPPORT": "true"} if name == challenge_record_name(domain) else {}
         async with self._turn:
             with socket.create_server((HOST, 0)) as listener:
                 relay = Relay(listener, domain, answer.rpartition(".")[0], self._client.jwk)
@@ -73,7 +73,7 @@ class LegoRecords:
                     key=self._client.key,
                     resolvers=self._lookups.resolvers,
                 )
-                async with _Run(relay, order, variables).hold_record(name):
+                async with _LegoRun(relay, order, variables).hold_record(name):
                     await self._lookups.wait_for_record(name, compute_record_value(answer))
                     yield
 
@@ -84,7 +84,7 @@ class LegoRecords:
         return parse_variables(self._read_secret(), allowed)
 
 
-class _Run:
+class _LegoRun:
     """One execution of lego. `order` starts it with `variables`, and returns its output."""
 
     def __init__(self, relay: Relay, order: Callable[[], Awaitable[str]], variables: Mapping[str, str]) -> None:
@@ -114,7 +114,7 @@ class _Run:
                     await self._has_ended.wait()
             finally:
                 self._relay.is_over.set()
-                self._running.deadline = trio.current_time() + _HURRIED_REMOVAL_S
+                self._running.deadline = trio.current_time() + _SHUTDOWN_REMOVAL_TIMEOUT_S
         if self._error is not None:
             raise self._error
 
@@ -132,7 +132,7 @@ class _Run:
         if self._relay.is_set.is_set() and self._output is None:
             log.warning("dns_record_stays", record=name, reason="lego was stopped before it removed the record")
         elif self._relay.is_set.is_set() and (failure := _NOT_REMOVED.search(self._output or "")):
-            log.warning("dns_record_stays", record=name, reason=failure[0][:_LONGEST_REASON])
+            log.warning("dns_record_stays", record=name, reason=failure[0][:_MAX_REASON_CHARACTERS])
 
     async def _wait_until_set(self) -> None:
         with self._waiting, trio.move_on_after(SET_TIMEOUT_S):
@@ -147,7 +147,7 @@ def _summarize(output: str) -> str:
     """Return the errors in lego's output as one line."""
     lines = [_TIMESTAMP.sub("", line) for line in output.splitlines() if not _PROGRESS.search(line)]
     start = max((number for number, line in enumerate(lines) if "Could not obtain" in line), default=0)
-    reason = " ".join(" ".join(lines[start:]).split())[:_LONGEST_REASON] or "it exited without an error message"
+    reason = " ".join(" ".join(lines[start:]).split())[:_MAX_REASON_CHARACTERS] or "it exited without an error message"
     if "unrecognized DNS provider" in reason:
         return f"{reason}; Debian's package lacks some providers: put a release of lego in /usr/local/bin on all nodes"
     return reason

@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
 
-from hivemind.certificates.cluster_signed import signed
+from hivemind.certificates.cluster_signed import issue_server_certificate
 from hivemind.peer.ca import ClusterCA, dump_key
 from runtime.system_calls import create_memory_file
 
@@ -35,7 +35,7 @@ lego increases the interval up to 15 times this value, and gives up after 100 ti
 _HOLD_S = 10.0
 """How long a poll is held open while waiting for the challenge to end. lego's request timeout is at least 15 s."""
 _CONNECTION_S = 30.0
-_LARGEST_REQUEST_BYTES = 64 * 1024
+_MAX_REQUEST_BYTES = 64 * 1024
 
 
 class _Signed(Struct):
@@ -81,7 +81,7 @@ class Relay:
         self.is_over = trio.Event()
         # Newer versions of lego refuse plain HTTP.
         ca, key = ClusterCA.make("lego", now_s=time.time()), ec.generate_private_key(ec.SECP256R1())
-        certificate = signed(ca, key.public_key(), [HOST], datetime.now(UTC))
+        certificate = issue_server_certificate(ca, key.public_key(), [HOST], datetime.now(UTC))
         self.ca = ca.certificate_pem
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         with open_memory_file(certificate.public_bytes(serialization.Encoding.PEM) + dump_key(key).encode()) as file:
@@ -106,12 +106,12 @@ class Relay:
                     request = event
                 elif isinstance(event, h11.Data):
                     body += event.data
-                elif event is h11.NEED_DATA and len(body) <= _LARGEST_REQUEST_BYTES:
+                elif event is h11.NEED_DATA and len(body) <= _MAX_REQUEST_BYTES:
                     http.receive_data(bytes(await stream.receive_some()))
                 else:
                     return
             assert request is not None
-            status, answer, location = await self._answer(request.target.decode(errors="replace"), body)
+            status, answer, location = await self._respond(request.target.decode(errors="replace"), body)
             data = b"" if request.method == b"HEAD" else msgspec.json.encode(answer)
             headers = {
                 "Content-Type": "application/json",
@@ -125,7 +125,7 @@ class Relay:
             for part in h11.Response(status_code=status, headers=list(headers.items())), h11.Data(data=data):
                 await stream.send_all(http.send(part) or b"")
 
-    async def _answer(self, path: str, body: bytes) -> tuple[int, Any, str]:
+    async def _respond(self, path: str, body: bytes) -> tuple[int, Any, str]:
         """Return the status, JSON body and Location header of the response to a request."""
         if path in ("/directory", "/newNonce"):
             return 200, {name: f"{self.url}/{name}" for name in ("newNonce", "newAccount", "newOrder")}, ""

@@ -22,7 +22,7 @@ _DESCRIBES_FILE = re.compile(r"\bpath\b|\bfile location\b", re.IGNORECASE)
 _USUAL_NAME = re.compile(r"[A-Z][A-Z0-9]*(_[A-Z0-9]+)+|[A-Z]{1,8}")
 """The variable names that are safe to quote in an error. Other text before an equals sign may be a base64 token."""
 _CONFIDENTIAL = re.compile(r"KEY|SECRET|PASS|TOKEN")
-_SHORTEST_HIDDEN = 8
+_MIN_REDACTED_LENGTH = 8
 
 
 def list_allowed(help_text: str) -> list[str]:
@@ -64,7 +64,7 @@ def hide_values(text: str, variables: Mapping[str, str]) -> str:
     for name, value in variables.items():
         # Also redact the parts of a value, which may be a list of credentials, a URL with credentials, or JSON.
         pieces = re.split(r'(?<=http)://|(?<=https)://|[\s:,@"]', value)
-        parts = [part for part in (value, *pieces) if len(part) >= _SHORTEST_HIDDEN]
+        parts = [part for part in (value, *pieces) if len(part) >= _MIN_REDACTED_LENGTH]
         for part in [*parts, value] if value and _CONFIDENTIAL.search(name) else parts:
             names |= dict.fromkeys((part, quote(part), quote(part, safe=""), quote_plus(part)), f"${name}")
     if not names:

@@ -26,7 +26,7 @@ _KINDS = re.compile(
 """The resource kinds that kubectl puts before a name, as in ``deploy/web`` or ``deploy web``."""
 _PLACEHOLDER = re.compile(r"\{(\w+)\}")
 
-MEANINGS = {
+TRANSLATIONS = {
     # Docker
     "info": "status",
     "system info": "status",
@@ -167,7 +167,7 @@ MEANINGS = {
 Synonyms that `synonyms.py` resolves, such as ``pods`` and ``rm``, need no rule.
 """
 
-ANSWERS = {
+HINTS = {
     "attach ...": "`hivemind logs --follow {app}` shows the output, and `hivemind exec -it {app} sh` starts a shell",
     "commit ...": "images are made by `hivemind image build`",
     "image tag ...": "`hivemind image build -t NAME` and `hivemind image push NAME` name an image",
@@ -292,7 +292,7 @@ ANSWERS = {
 """
 
 
-class Meaning(NamedTuple):
+class Translation(NamedTuple):
     """The translation of another tool's command: either the Hivemind command's `words`, or a hint in `answer`.
 
     `may_lack` says whether the command succeeds even if the object that it names does not exist. `warnings` describes
@@ -309,21 +309,21 @@ _OWN_COMMANDS = {("env", verb) for verb in ("ls", "list", "set", "unset", "impor
 """Hivemind's own `env` subcommands, whose second word must not be taken for an app name."""
 
 
-def translate_habit(words: Sequence[str]) -> Meaning | None:
+def translate_by_rules(words: Sequence[str]) -> Translation | None:
     """Translate another tool's command using the pattern rules. Return None if no rule matches."""
     if tuple(words[:2]) in _OWN_COMMANDS:
         return None
-    for pattern, target in MEANINGS.items():
+    for pattern, target in TRANSLATIONS.items():
         if (found := _match(pattern, words)) is not None:
-            return Meaning(words=_substitute(target, *found))
-    for pattern, target in ANSWERS.items():
+            return Translation(words=_substitute(target, *found))
+    for pattern, target in HINTS.items():
         if (found := _match(pattern, words)) is not None:
             values, rest = found
             named = [split_kind(word)[-1] for word in rest if word[:1] != "-" and not _KINDS.fullmatch(word)]
             flags = [part.partition("=")[0].partition("|")[0] for part in pattern.split() if part.startswith("-")]
             typed = " ".join([*words[: len(_list_commands(pattern))], *flags])
             answer = _fill(target, {"app": [*named, "NAME"][0], **values})
-            return Meaning(answer=f"There is no {typed!r} here: {answer}")
+            return Translation(answer=f"There is no {typed!r} here: {answer}")
     return None
 
 
@@ -353,12 +353,12 @@ def _match(pattern: str, words: Sequence[str]) -> tuple[dict[str, str], list[str
     if len(words) < len(commands) or any(words[place] not in part.split("|") for place, part in enumerate(commands)):
         return None
     for part in parts:
-        if part.startswith("-") and not _take_flag(part, left, values):
+        if part.startswith("-") and not _consume_flag(part, left, values):
             return None
         if part.startswith("[") and part[1:-1] in left:
             left.remove(part[1:-1])
     for part in parts:
-        if part.startswith("{") and not _take_word(part, left, values):
+        if part.startswith("{") and not _consume_word(part, left, values):
             return None
     return (values, left) if not left or parts[-1:] == ["..."] else None
 
@@ -368,7 +368,7 @@ def _list_commands(pattern: str) -> list[str]:
     return list(takewhile(lambda part: part[0].isalpha(), pattern.split()))
 
 
-def _take_flag(part: str, left: list[str], values: dict[str, str]) -> bool:
+def _consume_flag(part: str, left: list[str], values: dict[str, str]) -> bool:
     """Match a flag pattern such as ``--image={image}`` or ``--force`` anywhere in `left`, and remove the flag.
 
     Returns whether it matched. Placeholder values are stored in `values`.
@@ -386,14 +386,14 @@ def _take_flag(part: str, left: list[str], values: dict[str, str]) -> bool:
             value = left[place + 1]
         if equals and not (wanted.startswith("{") or wanted == value):
             return False
-        if wanted.startswith("{") and not _take_value(wanted, value, values):
+        if wanted.startswith("{") and not _bind_placeholder(wanted, value, values):
             return False
         del left[place : place + (2 if equals and not given else 1)]
         return True
     return False
 
 
-def _take_word(part: str, left: list[str], values: dict[str, str]) -> bool:
+def _consume_word(part: str, left: list[str], values: dict[str, str]) -> bool:
     """Match a placeholder against the first word in `left` that is not a flag, and remove the word.
 
     A kubectl resource kind before the name, as in ``deploy web``, is dropped. Returns whether it matched.
@@ -404,10 +404,10 @@ def _take_word(part: str, left: list[str], values: dict[str, str]) -> bool:
     place = next((place for place, word in enumerate(left) if not word.startswith("-")), None)
     if place is None or (endings and not left[place].endswith(tuple(endings.split("|")))):
         return False
-    return _take_value(f"{pattern}}}", split_kind(left.pop(place))[-1], values)
+    return _bind_placeholder(f"{pattern}}}", split_kind(left.pop(place))[-1], values)
 
 
-def _take_value(pattern: str, value: str, values: dict[str, str]) -> bool:
+def _bind_placeholder(pattern: str, value: str, values: dict[str, str]) -> bool:
     """Bind `value` to a placeholder in `values`, and return whether it matched.
 
     `pattern` is ``{name}``, or ``{name}={other}`` for a value with two parts.

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hivemind.cli.compat.commands import Meaning
+from hivemind.cli.compat.commands import Translation
 
 _NAME, _FILE = ("-p", "--project-name"), ("-f", "--file")
-_OF_PROJECT = (*_NAME, *_FILE, "--env-file", "--profile")
+_GLOBAL_FLAGS = (*_NAME, *_FILE, "--env-file", "--profile")
 """Compose's global flags, which come before the subcommand and each take a value."""
-NEEDLESS = ("--remove-orphans", "--wait", "--quiet-pull", "--no-color", "-y")
+REDUNDANT_FLAGS = ("--remove-orphans", "--wait", "--quiet-pull", "--no-color", "-y")
 """Flags that are dropped silently, because they ask for what Hivemind does anyway."""
 _GRACE = "containers get the time of their `stop_grace_period`"
 _IGNORED = {
@@ -28,15 +28,22 @@ _LONG = {"-f": "--file"}
 _RENAMED = {"--wait-timeout": "--timeout"}
 _VALUES = ("-t", "--timeout", "--rmi", "--wait-timeout", "--format", "--filter", "--status", "--scale", "--pull")
 _EXEC_VALUES = ("-e", "--env", "-u", "--user", "-w", "--workdir", "--index")
-_READING = ("up", "config", "convert")
+_FILE_READING_COMMANDS = ("up", "config", "convert")
 """The subcommands that read the project's files."""
-_SAME = {
+_DIRECT_COMMANDS = {
     "ls": "stack ls",
     "version": "version",
 }
-_OF_SERVICES = {"cp": "cp", "events": "events", "port": "app ports", "scale": "scale", "stats": "stats", "top": "stats"}
-_OF_ALL_OR_SOME = {"kill": "stop", "restart": "restart", "start": "start", "stop": "stop"}
-_ANSWERS = {
+_SERVICE_COMMANDS = {
+    "cp": "cp",
+    "events": "events",
+    "port": "app ports",
+    "scale": "scale",
+    "stats": "stats",
+    "top": "stats",
+}
+_LIFECYCLE_COMMANDS = {"kill": "stop", "restart": "restart", "start": "start", "stop": "stop"}
+_HINTS = {
     "build": "`hivemind stack deploy --build` builds the images, and runs them",
     "pull": "nodes pull the images that containers need; `hivemind image pull NAME` pulls one now",
     "push": "`hivemind image push NAME` uploads an image to the cluster",
@@ -44,7 +51,7 @@ _ANSWERS = {
 }
 
 
-def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | None:
+def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Translation | None:
     """Translate ``compose …``, ``up`` or ``down``. Return None for any other command.
 
     `on_terminal` says whether input and output are a terminal, in which case `exec` allocates a TTY.
@@ -53,7 +60,7 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | N
         return None
     left = list(words[1:] if words[0] == "compose" else words)
     project: list[tuple[str, str]] = []
-    while len(left) > 1 and left[0].partition("=")[0] in (*_OF_PROJECT, "--dry-run"):
+    while len(left) > 1 and left[0].partition("=")[0] in (*_GLOBAL_FLAGS, "--dry-run"):
         if left[0] == "--dry-run":
             left = [*left[1:], left[0]] if left[1] != "--dry-run" and left[-1] != "--dry-run" else left[1:]
             continue
@@ -69,7 +76,7 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | N
     # -t is a different flag.
     named = [] if verb in ("run", "exec") else [word.partition("=")[0] for word in given]
     ignored = {flag: _IGNORED[flag] for flag in named if flag in _IGNORED and (verb, flag) != ("logs", "-t")}
-    if verb not in (*_READING, "run"):
+    if verb not in (*_FILE_READING_COMMANDS, "run"):
         unread = (flag for flag, _ in project if flag not in (*_NAME, *_FILE))
         ignored |= dict.fromkeys(unread, f"`{verb}` acts on the stack as it is deployed")
     return meaning._replace(
@@ -79,7 +86,7 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | N
 
 def _translate_verb(
     verb: str, given: Sequence[str], project: Sequence[tuple[str, str]], *, on_terminal: bool
-) -> Meaning | None:
+) -> Translation | None:
     """Translate the Compose subcommand `verb` with its arguments `given`.
 
     `project` has the global flags that preceded it, with their values.
@@ -91,49 +98,51 @@ def _translate_verb(
     of_file = [*names[:1], *(part for flag, value in project if flag not in _NAME for part in (flag, value))]
     match verb:
         case "down" if services:
-            return Meaning(
+            return Translation(
                 answer=f"`down` is for all services of a file: `hivemind rm -n {stack} {services[0]}` deletes one"
             )
         case "up" if "--dry-run" in given:
             ignored = [f"{each} is ignored: all services are compared" for each in services]
-            return Meaning(["stack", "diff", *of_file], warnings=ignored)
+            return Translation(["stack", "diff", *of_file], warnings=ignored)
         case _ if "--dry-run" in flags and verb not in ("run", "exec"):
-            return Meaning(answer="only `up` has a dry run, which is `hivemind stack diff`")
+            return Translation(answer="only `up` has a dry run, which is `hivemind stack diff`")
         case "images":
-            return Meaning(["stack", "info", stack, *flags])
-        case _ if verb in _READING:
+            return Translation(["stack", "info", stack, *flags])
+        case _ if verb in _FILE_READING_COMMANDS:
             chosen = [part for service in services for part in ("--only", service)]
             flags += ["--prune"] if verb == "up" and "--remove-orphans" in given else []
             flags = [flag for flag in flags if "--wait" not in given or flag not in ("-d", "--detach")]
-            return Meaning(["stack", "deploy" if verb == "up" else "config", *of_file, *flags, *chosen])
+            return Translation(["stack", "deploy" if verb == "up" else "config", *of_file, *flags, *chosen])
         case "down":
-            return Meaning(["stack", "rm", stack, *flags], may_lack=True)
+            return Translation(["stack", "rm", stack, *flags], may_lack=True)
         case "ps" if "--services" in flags:
             others = [flag for flag in flags if flag.startswith("-") and flag not in ("--services", "-a", "--all")]
             warnings = [f"{flag} is ignored: --services lists all services" for flag in others]
-            return Meaning(["app", "ls", *of_stack, "--quiet"], warnings=warnings)
+            return Translation(["app", "ls", *of_stack, "--quiet"], warnings=warnings)
         case "ps":
             words = ["container", "ls", *of_stack, *(["--app", services[0]] if services else []), *flags]
-            return Meaning(words, warnings=[f"{each} is ignored: name one service, or none" for each in services[1:]])
+            return Translation(
+                words, warnings=[f"{each} is ignored: name one service, or none" for each in services[1:]]
+            )
         case "logs":
-            kept = [word for word in given if word not in (*NEEDLESS, "--no-log-prefix")]
-            return Meaning(["stack", "logs", stack, *_translate_tail(kept)])
+            kept = [word for word in given if word not in (*REDUNDANT_FLAGS, "--no-log-prefix")]
+            return Translation(["stack", "logs", stack, *_translate_tail(kept)])
         case "run":
             flags = [word for flag, value in project if flag not in _NAME for word in (_LONG.get(flag, flag), value)]
-            return Meaning(["stack", "compose-run", *(of_stack if names else ()), *flags, *given])
+            return Translation(["stack", "compose-run", *(of_stack if names else ()), *flags, *given])
         case "exec":
-            return Meaning(["exec", *of_stack, *_translate_exec(given, on_terminal=on_terminal)])
-        case _ if verb in _SAME:
-            return Meaning([*_SAME[verb].split(), *given])
-        case _ if verb in _OF_SERVICES:
-            return Meaning([*_OF_SERVICES[verb].split(), *of_stack, *given])
+            return Translation(["exec", *of_stack, *_translate_exec(given, on_terminal=on_terminal)])
+        case _ if verb in _DIRECT_COMMANDS:
+            return Translation([*_DIRECT_COMMANDS[verb].split(), *given])
+        case _ if verb in _SERVICE_COMMANDS:
+            return Translation([*_SERVICE_COMMANDS[verb].split(), *of_stack, *given])
         case "kill" | "start" | "stop" if not (services or flags):
             # Use the stack's own commands, because they also suspend and resume scheduled services.
-            return Meaning(["stack", _OF_ALL_OR_SOME[verb], stack], may_lack=verb != "start")
-        case _ if verb in _OF_ALL_OR_SOME:
-            return Meaning([_OF_ALL_OR_SOME[verb], *of_stack, *(services or ["--all"]), *flags])
-    answer = _ANSWERS.get(verb)
-    return None if answer is None else Meaning(answer=answer.format(stack=stack))
+            return Translation(["stack", _LIFECYCLE_COMMANDS[verb], stack], may_lack=verb != "start")
+        case _ if verb in _LIFECYCLE_COMMANDS:
+            return Translation([_LIFECYCLE_COMMANDS[verb], *of_stack, *(services or ["--all"]), *flags])
+    answer = _HINTS.get(verb)
+    return None if answer is None else Translation(answer=answer.format(stack=stack))
 
 
 def _split_flags(given: Sequence[str]) -> tuple[list[str], list[str]]:
@@ -144,7 +153,7 @@ def _split_flags(given: Sequence[str]) -> tuple[list[str], list[str]]:
         value = [left.pop(0)] if word in _VALUES and left else []
         if not word.startswith("-"):
             services.append(word)
-        elif (flag := word.partition("=")[0]) not in (*NEEDLESS, *_IGNORED):
+        elif (flag := word.partition("=")[0]) not in (*REDUNDANT_FLAGS, *_IGNORED):
             flags += [_RENAMED.get(flag, flag) + word.removeprefix(flag), *value]
     return flags, services
 

@@ -8,22 +8,22 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 
-from hivemind.cli.compat.commands import Meaning, drop_kind
+from hivemind.cli.compat.commands import Translation, drop_kind
 
 _SWITCHES = ("--all", "--list", "--overwrite", "--record", "-d")
 """The flags of these commands that take no value. All other flags take one."""
-_WITH_VALUES = (
+_FLAGS_WITH_VALUE = (
     "--cascade", "--context", "--field-selector", "--file", "--filename", "--filter", "--format", "--grace-period",
     "--namespace", "--output", "--selector", "--server", "--sort-by", "--template", "--timeout", "--token",
     "-f", "-l", "-n", "-o",
 )  # fmt: skip
 """The flags of ``get``, ``describe`` and ``delete`` that take the next word as their value."""
-_OF_LISTS = {"-w", "--watch", "--no-headers", "--show-labels"}
+_LIST_ONLY_FLAGS = {"-w", "--watch", "--no-headers", "--show-labels"}
 """The flags of ``get`` that Hivemind supports only when listing resources."""
 _BARE_FORMAT = re.compile(r"(-o=?|--output=)?(?:(?:go-)?template(?:-?file)?|jsonpath)")
 """Matches an output format, such as ``-o jsonpath``, that is missing its template."""
-_NEEDLESS = ("--current-replicas", "--overwrite", "--record")
-_RESOURCES = {
+_IGNORED_FLAGS = ("--current-replicas", "--overwrite", "--record")
+_RESOURCE_FLAGS = {
     "requests": {"cpu": "--cpu", "memory": "--memory"},
     "limits": {"cpu": "--cpu-limit", "memory": "--memory-limit"},
 }
@@ -41,7 +41,7 @@ def split_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[
         word = left.pop(0)
         if not word.startswith("-"):
             names.append(word)
-        elif word in _WITH_VALUES and left:
+        elif word in _FLAGS_WITH_VALUE and left:
             flags += [f"{word}={left.pop(0)}"] if word.startswith("--") else [word, left.pop(0)]
         else:
             flags.append(word)
@@ -66,7 +66,7 @@ def split_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[
         # services.
         singles = [(kind, [name]) for kind, group in groups.items() for name in group]
         return [[verb, kind, *group, *flags] for kind, group in singles or groups.items()]
-    if verb == "get" and _OF_LISTS.intersection(flags) and all(len(group) < 2 for group in groups.values()):
+    if verb == "get" and _LIST_ONLY_FLAGS.intersection(flags) and all(len(group) < 2 for group in groups.values()):
         groups = {kind: [f"--filter=name={name}" for name in group] for kind, group in groups.items()}
     return [[verb, kind, *group, *flags] for kind, group in groups.items()]
 
@@ -90,7 +90,7 @@ def _parse_kind(name: str) -> str:
     return name.partition("/")[0].partition(".")[0]
 
 
-def translate_kubectl(words: Sequence[str]) -> Meaning | None:
+def translate_kubectl(words: Sequence[str]) -> Translation | None:
     """Translate kubectl's ``set …``, ``autoscale``, ``expose``, ``label`` or ``scale`` to a Hivemind command.
 
     Returns None if there is no translation.
@@ -103,26 +103,26 @@ def translate_kubectl(words: Sequence[str]) -> Meaning | None:
     app, others = names[0], names[1:]
     match list(words[:length]):
         case ["set", "image"] if len(others) == 1 and "=" in others[0] and not flags:
-            return Meaning(["app", "update", app, "--image", others[0].partition("=")[2]])
+            return Translation(["app", "update", app, "--image", others[0].partition("=")[2]])
         case ["set", "env"] if "--list" in flags:
-            return Meaning(["inspect", app, "--format", "{{.env}}"])
+            return Translation(["inspect", app, "--format", "{{.env}}"])
         case ["set", "env"] if others and not flags:
-            return Meaning(["app", "update", app, *_translate_assignments(others, "--env", "--env-rm")])
+            return Translation(["app", "update", app, *_translate_assignments(others, "--env", "--env-rm")])
         case ["set", "resources"] if flags and flags.keys() <= {"--limits", "--requests"}:
             return _translate_resources(app, flags)
         case ["autoscale"] if "--max" in flags:
             percent = (flags.get("--cpu-percent") or flags.get("--cpu") or "80").rstrip("%")
-            return Meaning(
+            return Translation(
                 ["app", "update", app, "--autoscale", f"{flags.get('--min', '1')}-{flags['--max']}@{percent}"]
             )
         case ["expose"] if flags.get("--type") in ("NodePort", "LoadBalancer") and "--port" in flags:
             port = f"{flags['--port']}:{flags.get('--target-port', flags['--port'])}"
-            return Meaning(["app", "update", app, "--add", "--publish", port])
+            return Translation(["app", "update", app, "--add", "--publish", port])
         case ["label"] if others and words[1].partition("/")[0].rstrip("s") not in ("node", "no"):
-            return Meaning(["app", "update", app, *_translate_assignments(others, "--label", "--unset", "labels.")])
+            return Translation(["app", "update", app, *_translate_assignments(others, "--label", "--unset", "labels.")])
         case ["scale"] if "--replicas" in flags and flags.keys() <= {"--replicas", "--timeout", "-d"}:
             others = [f"{flag}={flags[flag]}" if flags[flag] else flag for flag in ("--timeout", "-d") if flag in flags]
-            return Meaning(["scale", *(f"{name}={flags['--replicas']}" for name in names), *others])
+            return Translation(["scale", *(f"{name}={flags['--replicas']}" for name in names), *others])
     return None
 
 
@@ -138,7 +138,7 @@ def _split_flags(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
             flags[flag] = value
         else:
             flags[flag] = left.pop(0)
-    return {flag: value for flag, value in flags.items() if flag not in _NEEDLESS}, names
+    return {flag: value for flag, value in flags.items() if flag not in _IGNORED_FLAGS}, names
 
 
 def _translate_assignments(words: Sequence[str], sets: str, removes: str, prefix: str = "") -> list[str]:
@@ -148,12 +148,12 @@ def _translate_assignments(words: Sequence[str], sets: str, removes: str, prefix
     ]
 
 
-def _translate_resources(app: str, flags: dict[str, str]) -> Meaning | None:
+def _translate_resources(app: str, flags: dict[str, str]) -> Translation | None:
     update = ["app", "update", app]
     for flag, values in flags.items():
         for text in values.split(","):
             name, _, value = text.partition("=")
-            if (own := _RESOURCES[flag.lstrip("-")].get(name)) is None:
+            if (own := _RESOURCE_FLAGS[flag.lstrip("-")].get(name)) is None:
                 return None
             update += [own, value]
-    return Meaning(update)
+    return Translation(update)

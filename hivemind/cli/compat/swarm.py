@@ -6,9 +6,9 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from hivemind.cli.compat.commands import Meaning
+from hivemind.cli.compat.commands import Translation
 
-_RENAMED = {
+_RENAMED_FLAGS = {
     "--config-add": "--config",
     "--container-label": "--label",
     "--container-label-add": "--label",
@@ -33,17 +33,25 @@ _SWITCHES = (
     "--tty", "--with-registry-auth", "-d", "-q", "-t",
 )  # fmt: skip
 """The Swarm flags that take no value. All other flags take one."""
-_NEEDLESS = ("--force", "--quiet", "--with-registry-auth", "-q")
+_IGNORED_FLAGS = ("--force", "--quiet", "--with-registry-auth", "-q")
 """Flags that are dropped, because Hivemind does the same anyway if the command changes anything else."""
 _CONSTRAINTS = ("--constraint", "--constraint-add")
 _CONSTRAINT = re.compile(r"node\.(?:labels\.)?(?P<label>[\w./-]+?)\s*(?P<operator>==|!=)\s*(?P<value>.+)")
-_NAMES = {"hostname": "node.id", "id": "node.id", "platform.arch": "node.arch"}
-_RESTARTS = {"any": "always", "none": "no"}
-_SHARED = {"-n", "--namespace"}
-_OWN = {*_RENAMED, *_CONSTRAINTS, "--args", "--force", "--label-rm", "--mode", "--with-registry-auth"}
+_NODE_LABEL_ALIASES = {"hostname": "node.id", "id": "node.id", "platform.arch": "node.arch"}
+_RESTART_POLICIES = {"any": "always", "none": "no"}
+_NAMESPACE_FLAGS = {"-n", "--namespace"}
+_SWARM_ONLY_FLAGS = {
+    *_RENAMED_FLAGS,
+    *_CONSTRAINTS,
+    "--args",
+    "--force",
+    "--label-rm",
+    "--mode",
+    "--with-registry-auth",
+}
 
 
-def translate_swarm(words: Sequence[str]) -> Meaning | None:
+def translate_swarm(words: Sequence[str]) -> Translation | None:
     """Translate ``service create`` or ``service update`` to a Hivemind command.
 
     Returns None for other commands, and if no Swarm-specific flag is used.
@@ -56,9 +64,9 @@ def translate_swarm(words: Sequence[str]) -> Meaning | None:
     while left and left[0] != "--" and (left[0].startswith("-") or not creates):
         word = left.pop(0)
         flag, equals, value = word.partition("=")
-        is_swarms = is_swarms or flag in _OWN
+        is_swarms = is_swarms or flag in _SWARM_ONLY_FLAGS
         if not flag.startswith("-") or flag in _SWITCHES:
-            if flag not in _NEEDLESS and value != "false":
+            if flag not in _IGNORED_FLAGS and value != "false":
                 flags.append(flag)
             continue
         if not equals:
@@ -72,19 +80,19 @@ def translate_swarm(words: Sequence[str]) -> Meaning | None:
         elif flag == "--args":
             args = shlex.split(value)
         elif flag == "--restart-condition":
-            flags += ["--restart", _RESTARTS.get(value, value)]
+            flags += ["--restart", _RESTART_POLICIES.get(value, value)]
         elif flag == "--label-rm":
             flags += ["--unset", f"labels.{value}"]
         else:
-            flags += [_RENAMED.get(flag, flag), value]
+            flags += [_RENAMED_FLAGS.get(flag, flag), value]
     if not is_swarms:
         return None
     others = [flag for flag in flags if flag not in ("-d", "--detach")]
-    if "--force" in words and not (affinity or args or {flag for flag in others if flag[0] == "-"} - _SHARED):
-        return Meaning(["restart", *others])
+    if "--force" in words and not (affinity or args or {flag for flag in others if flag[0] == "-"} - _NAMESPACE_FLAGS):
+        return Translation(["restart", *others])
     if affinity:
         flags += ["--node-affinity", ",".join(affinity)]
-    return Meaning(
+    return Translation(
         [*(["run"] if creates else ["app", "update", "--add"]), *flags, *left, *(["--", *args] if args else [])]
     )
 
@@ -99,4 +107,6 @@ def _translate_affinity(constraint: str) -> list[str]:
         return [constraint]
     if match["label"] == "role":
         return []
-    return [f"{_NAMES.get(match['label'], match['label'])}{match['operator'].replace('==', '=')}{match['value']}"]
+    return [
+        f"{_NODE_LABEL_ALIASES.get(match['label'], match['label'])}{match['operator'].replace('==', '=')}{match['value']}"
+    ]

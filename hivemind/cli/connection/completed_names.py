@@ -16,24 +16,24 @@ from hivemind.cli.lazy_commands import LazyCommands
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-_CREATES = ("create", "deploy", "plan")
-_NOUN_OF = {
+_CREATING_COMMANDS = ("create", "deploy", "plan")
+_RESOURCE_TYPE_BY_COMMAND = {
     "exec": "container",
     **dict.fromkeys(("logs", "port-forward", "scale", "stop", "start", "restart", "rm", "wait"), "app"),
     **dict.fromkeys(("inspect", "stats", "top", "set", "unset"), "app"),
     "rollback": "stack",
 }
 """Maps each top-level command, such as `logs`, to the resource type whose names it completes."""
-_WITH_KIND = ("app", "container", "job", "deployment", "service")
+_TYPES_WITH_KIND_PREFIX = ("app", "container", "job", "deployment", "service")
 """The resource types whose names may have a kubectl kind prefix, as in ``deploy/web``.
 
 Top-level commands accept the prefix too, except `rm`: ``rm service/web`` must not delete the app.
 """
-_SHARED = ("server", "token", "namespace")
-_PATIENCE_S = 3.0
+_FORWARDED_OPTIONS = ("server", "token", "namespace")
+_COMPLETION_TIMEOUT_S = 3.0
 
 
-class _Name(click.types.StringParamType):
+class _ResourceNameType(click.types.StringParamType):
     """A click parameter type for resource names, which gets its completions by running `ls` with `flags`."""
 
     def __init__(self, ls: Callable[[], click.Command], flags: Sequence[str], *, with_kind: bool) -> None:
@@ -50,9 +50,9 @@ class _Name(click.types.StringParamType):
         from click.shell_completion import CompletionItem
 
         given = {**ctx.find_root().params, **{name: value for name, value in ctx.params.items() if value}}
-        options = [f"--{name}={given[name]}" for name in _SHARED if given.get(name)]
+        options = [f"--{name}={given[name]}" for name in _FORWARDED_OPTIONS if given.get(name)]
         # Exit after a timeout, so that an unreachable server cannot freeze the user's shell.
-        limit = threading.Timer(_PATIENCE_S, os._exit, [0])
+        limit = threading.Timer(_COMPLETION_TIMEOUT_S, os._exit, [0])
         limit.start()
         output = io.StringIO()
         try:
@@ -73,7 +73,7 @@ def make_completer(noun: str) -> Callable[[click.Context, click.Parameter, str],
     def complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
         root = context.find_root().command
         assert isinstance(root, click.Group)
-        return _Name(lambda: _find_list_command(root, noun), ["--quiet"], with_kind=False).shell_complete(
+        return _ResourceNameType(lambda: _find_list_command(root, noun), ["--quiet"], with_kind=False).shell_complete(
             context, parameter, incomplete
         )
 
@@ -93,9 +93,11 @@ def complete_names(root: click.Group, name: str, command: click.Command) -> None
         def prepare(name: str, command: click.Command) -> None:
             if isinstance(command, click.Group):
                 visit(command, with_kind=with_kind)
-            elif ls is not None and name not in _CREATES:
+            elif ls is not None and name not in _CREATING_COMMANDS:
                 short = any(each.name == "app" for each in ls.params)
-                _complete(command, lambda: ls, ["--format={{.name}}"] if short else ["--quiet"], with_kind=with_kind)
+                _add_completion(
+                    command, lambda: ls, ["--format={{.name}}"] if short else ["--quiet"], with_kind=with_kind
+                )
 
         if isinstance(commands, LazyCommands):
             commands.prepare = prepare
@@ -103,11 +105,14 @@ def complete_names(root: click.Group, name: str, command: click.Command) -> None
             prepare(name, command)
 
     if isinstance(command, click.Group):
-        visit(command, with_kind=name in _WITH_KIND)
-    elif name in _NOUN_OF:
-        flags = ["--format={{.name}}"] if _NOUN_OF[name] == "container" else ["--quiet"]
-        _complete(
-            command, lambda: _find_list_command(root, _NOUN_OF[name]), flags, with_kind=name not in ("rm", "rollback")
+        visit(command, with_kind=name in _TYPES_WITH_KIND_PREFIX)
+    elif name in _RESOURCE_TYPE_BY_COMMAND:
+        flags = ["--format={{.name}}"] if _RESOURCE_TYPE_BY_COMMAND[name] == "container" else ["--quiet"]
+        _add_completion(
+            command,
+            lambda: _find_list_command(root, _RESOURCE_TYPE_BY_COMMAND[name]),
+            flags,
+            with_kind=name not in ("rm", "rollback"),
         )
 
 
@@ -117,9 +122,9 @@ def _find_list_command(root: click.Group, noun: str) -> click.Command:
     return group.commands["ls"]
 
 
-def _complete(
+def _add_completion(
     command: click.Command, ls: Callable[[], click.Command], flags: Sequence[str], *, with_kind: bool
 ) -> None:
     argument = next((each for each in command.params if isinstance(each, click.Argument)), None)
-    if argument is not None and (argument.type is click.STRING or isinstance(argument.type, _Name)):
-        argument.type = _Name(ls, flags, with_kind=with_kind)
+    if argument is not None and (argument.type is click.STRING or isinstance(argument.type, _ResourceNameType)):
+        argument.type = _ResourceNameType(ls, flags, with_kind=with_kind)

@@ -21,7 +21,7 @@ from hivemind.client.errors import ServerUnreachable, UntrustedServer
 from hivemind.terminal.remarks import print_remark
 
 FINGERPRINT_VARIABLE = "HIVEMIND_CA_FINGERPRINT"
-_COMPARE = "`hivemind admin ca --fingerprint` on a node prints the right one"
+_FINGERPRINT_HINT = "`hivemind admin ca --fingerprint` on a node prints the right one"
 
 
 class Link(Struct, frozen=True):
@@ -58,23 +58,23 @@ def find_link(servers: Sequence[str], token: str | None) -> Link:
     if owner is not None and owner.ca is not None:
         # The token belongs to this cluster, so require its CA from any node. Only a public domain of the cluster
         # presents a different CA.
-        if _shares_a_node(owner, servers) or _list_plain(servers) or _find_server(servers)[1] is not None:
+        if _shares_a_node(owner, servers) or _list_http_urls(servers) or _find_server(servers)[1] is not None:
             return _make_pinned_link(servers, owner.ca)
         return Link(servers)
     if are_local(servers):
         return Link(servers)
     if known := _list_pins(saved, servers):
         return _make_pinned_link(servers, known[0])
-    if not _list_plain(servers):
+    if not _list_http_urls(servers):
         return Link(servers)
     server, ca = _find_server(servers)
     if ca is None:
-        _warn_of_plain(servers)
+        _warn_of_plain_http(servers)
         return Link(servers)
     if owner is not None and _shares_a_node(owner, servers):
         # The context was saved by an older version, which did not pin the CA.
         contexts.pin(owner, ca)
-        _say_pinned(server, ca)
+        _report_pinned(server, ca)
     # Put this server first, because the servers listed before it did not respond.
     return _make_pinned_link([server, *(other for other in servers if other != server)], ca)
 
@@ -99,16 +99,16 @@ def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
         advice = "" if ca is not None else "; `hivemind context rm NAME` forgets the pin"
         raise UntrustedServer(f"{server} {found}, but {_compute_fingerprint(known[0])} is pinned{advice}")
     if ca is None:
-        _warn_of_plain(servers)
+        _warn_of_plain_http(servers)
         return Link(servers)
     if not any(each.ca == ca for each in saved):
-        if _list_plain([server]):
+        if _list_http_urls([server]):
             # Pin without asking: scripts that use http:// must keep working, and TLS does them no harm.
-            _say_pinned(server, ca)
-        elif _is_vouched_for(server):
+            _report_pinned(server, ca)
+        elif _is_trusted_by_system(server):
             return Link(servers)
         else:
-            _ask(server, ca)
+            _confirm_ca(server, ca)
     return _make_pinned_link(servers, ca)
 
 
@@ -140,10 +140,10 @@ def _list_pins(saved: Sequence[Context], servers: Sequence[str]) -> list[str]:
 
 
 def _shares_a_node(context: Context, servers: Sequence[str]) -> bool:
-    return not set(map(_get_place, context.server.split(","))).isdisjoint(map(_get_place, servers))
+    return not set(map(_get_host_port, context.server.split(","))).isdisjoint(map(_get_host_port, servers))
 
 
-def _get_place(server: str) -> str:
+def _get_host_port(server: str) -> str:
     """Return a URL's ``host:port``, which identifies a server with or without TLS."""
     url = urlsplit(server.strip())
     place = url.netloc.rpartition("@")[2].lower()
@@ -151,13 +151,13 @@ def _get_place(server: str) -> str:
     return place if has_port else f"{place}:{443 if url.scheme == 'https' else 80}"
 
 
-def _list_plain(servers: Sequence[str]) -> list[str]:
+def _list_http_urls(servers: Sequence[str]) -> list[str]:
     return [server for server in servers if urlsplit(server).scheme == "http"]
 
 
 def are_local(servers: Sequence[str]) -> bool:
     """Return whether all `servers` are ``http://`` URLs of loopback addresses."""
-    return len(_list_plain(servers)) == len(servers) and all(map(_is_loopback, servers))
+    return len(_list_http_urls(servers)) == len(servers) and all(map(_is_loopback, servers))
 
 
 def _is_loopback(server: str) -> bool:
@@ -192,7 +192,7 @@ def _follow_rotation(pinned: str, successor: str) -> None:
     if os.environ.get(FINGERPRINT_VARIABLE) == _compute_fingerprint(pinned):
         print_remark(f"warning: {news}; put that into {FINGERPRINT_VARIABLE}, or the earlier CA stays trusted")
     else:
-        print_remark(f"{news}; {_COMPARE}")
+        print_remark(f"{news}; {_FINGERPRINT_HINT}")
     try:
         for each in _load_contexts():
             if each.ca == pinned:
@@ -212,7 +212,7 @@ def _link_by_fingerprint(servers: Sequence[str], expected: str, saved: Sequence[
 
     if FINGERPRINT.fullmatch(expected) is None:
         raise click.UsageError(
-            f"--ca-fingerprint or {FINGERPRINT_VARIABLE}: expected 52 characters of a-z and 2-7; {_COMPARE}"
+            f"--ca-fingerprint or {FINGERPRINT_VARIABLE}: expected 52 characters of a-z and 2-7; {_FINGERPRINT_HINT}"
         )
     known = (each.ca for each in saved if each.ca is not None and _compute_fingerprint(each.ca) == expected)
     return _make_pinned_link(servers, next(known, None) or fetch_ca(*servers, fingerprint=expected))
@@ -238,7 +238,7 @@ def _find_successor(server: str, pinned: str) -> str | None:
     return find_newest(pinned) if accepts(pinned_context(pinned), secured(server)) else None
 
 
-def _is_vouched_for(server: str) -> bool:
+def _is_trusted_by_system(server: str) -> bool:
     """Return whether the server's certificate is valid under the system's trust store or SSL_CERT_FILE."""
     from hivemind.client.pinning import accepts
     from hivemind.client.trust import authorities
@@ -246,7 +246,7 @@ def _is_vouched_for(server: str) -> bool:
     return accepts(authorities(), server)
 
 
-def _ask(server: str, ca: str) -> None:
+def _confirm_ca(server: str, ca: str) -> None:
     """Ask the user to confirm the fingerprint of an unknown CA.
 
     Raises ServerUnreachable if there is no terminal, and click.Abort if the user declines.
@@ -254,21 +254,21 @@ def _ask(server: str, ca: str) -> None:
     found = f"{server} belongs to a cluster that is not known yet. The fingerprint of its CA is"
     if not sys.stdin.isatty():
         raise ServerUnreachable(
-            f"{found} {_compute_fingerprint(ca)}. There is no terminal to confirm it: use --ca-fingerprint; {_COMPARE}",
+            f"{found} {_compute_fingerprint(ca)}. There is no terminal to confirm it: use --ca-fingerprint; {_FINGERPRINT_HINT}",
             refused=True,
         )
-    click.echo(f"{found}\n\n    {_compute_fingerprint(ca)}\n\n{_COMPARE}.", err=True)
+    click.echo(f"{found}\n\n    {_compute_fingerprint(ca)}\n\n{_FINGERPRINT_HINT}.", err=True)
     if not click.confirm("Does it match?", err=True):
         raise click.Abort
 
 
-def _say_pinned(server: str, ca: str) -> None:
-    compare = "" if _is_loopback(server) else f"; {_COMPARE}"
+def _report_pinned(server: str, ca: str) -> None:
+    compare = "" if _is_loopback(server) else f"; {_FINGERPRINT_HINT}"
     print_remark(f"Pinning the cluster's CA, whose fingerprint is {_compute_fingerprint(ca)}{compare}")
 
 
-def _warn_of_plain(servers: Sequence[str]) -> None:
-    if exposed := [server for server in _list_plain(servers) if not _is_loopback(server)]:
+def _warn_of_plain_http(servers: Sequence[str]) -> None:
+    if exposed := [server for server in _list_http_urls(servers) if not _is_loopback(server)]:
         print_remark(
             f"warning: passwords, tokens and secrets travel in clear text to {', '.join(exposed)}: the server offers no"
             " TLS with a cluster's CA. Upgrade the node or remove its `tls: off`; see `hivemind help tls`"

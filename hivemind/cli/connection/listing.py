@@ -18,10 +18,10 @@ def fetch_labelled_apps(session: Session, selector: str) -> list[str]:
 
     Raises click.UsageError if the selector is malformed or matches no app.
     """
-    from hivemind.cli.inputs.label_selector import selects
+    from hivemind.cli.inputs.label_selector import matches_selector
 
     def is_one(row: dict[str, Any]) -> bool:
-        return selects(selector, {"app": row["name"], **(row.get("labels") or {})}.get)
+        return matches_selector(selector, {"app": row["name"], **(row.get("labels") or {})}.get)
 
     try:
         found = [row["name"] for row in fetch_all_rows(session, "/apps", "apps") if is_one(row)]

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from consensus.model.namespace import DEFAULT
-from hivemind.cli.connection.session import TYPED
+from hivemind.cli.connection.session import TYPED_ARGS_KEY
 from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 T = TypeVar("T")
-_FIRST_VERSION = {
+_FIRST_VERSION_COMMANDS = {
     ("app", "delete"),
     ("app", "restart"),
     ("app", "scale"),
@@ -32,14 +32,14 @@ _FIRST_VERSION = {
     ("volume", "restore"),
     ("volume", "rollback"),
 }
-_ASKING = {("certificate", "rm"), ("volume", "backup-schedule", "restore")}
-"""Newer commands that ask for confirmation instead of failing, like those in `_FIRST_VERSION`.
+_CONFIRMING_COMMANDS = {("certificate", "rm"), ("volume", "backup-schedule", "restore")}
+"""Newer commands that ask for confirmation instead of failing, like those in `_FIRST_VERSION_COMMANDS`.
 
 They were released without the namespace check, so scripts may rely on them finding resources in other namespaces.
 """
 
 
-async def change_own(
+async def change_in_namespace(
     client: AsyncRequests, path: str, change: Callable[[], Coroutine[Any, Any, T]], *, typed: str = ""
 ) -> T:
     """Run `change` on the resource at `path`, restricted to the chosen namespace, or else to `default`.
@@ -75,12 +75,15 @@ async def change_own(
         raise (await _explain_container_name(client, path) or missing) from None
     if namespace == DEFAULT:
         raise missing  # the 404 was about a different resource
-    if await _sees_only(client, namespace):
+    if await _is_only_visible_namespace(client, namespace):
         return await change()
     name = path.rpartition("/")[2]
-    place = _describe_place(name, namespace)
+    place = _describe_namespace_mismatch(name, namespace)
     context = click.get_current_context()
-    if context.meta.get(TYPED, ())[:2] not in _FIRST_VERSION and _list_command_names(context) not in _ASKING:
+    if (
+        context.meta.get(TYPED_ARGS_KEY, ())[:2] not in _FIRST_VERSION_COMMANDS
+        and _list_command_names(context) not in _CONFIRMING_COMMANDS
+    ):
         missing.args = (f"{place}: `{context.command_path} -n {namespace} {typed or name}`",)
         raise missing
     _confirm(place)
@@ -98,12 +101,14 @@ async def confirm_replacing(client: AsyncRequests, name: str, namespace: str) ->
         client.namespace is None
         and "/" not in name
         and namespace != DEFAULT
-        and not await _sees_only(client, namespace)
+        and not await _is_only_visible_namespace(client, namespace)
     ):
-        _confirm(f"{_describe_place(name, namespace)}, and the file replaces it; `-n {DEFAULT}` creates another app")
+        _confirm(
+            f"{_describe_namespace_mismatch(name, namespace)}, and the file replaces it; `-n {DEFAULT}` creates another app"
+        )
 
 
-def _describe_place(name: str, namespace: str) -> str:
+def _describe_namespace_mismatch(name: str, namespace: str) -> str:
     return f"{name!r} is in namespace {namespace!r}, not in {DEFAULT!r}"
 
 
@@ -142,6 +147,6 @@ async def _explain_container_name(client: AsyncRequests, path: str) -> ApiError 
     return ApiError(404, "NOT_FOUND", f"{name!r} is a container of {app!r}: `{command} {app}` is for the whole app")
 
 
-async def _sees_only(client: AsyncRequests, namespace: str) -> bool:
+async def _is_only_visible_namespace(client: AsyncRequests, namespace: str) -> bool:
     """Return whether `namespace` is the only namespace that the user can see, and thus their effective default."""
     return [row["name"] for row in (await client.get("/namespaces"))["namespaces"]] == [namespace]

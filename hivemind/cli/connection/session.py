@@ -35,7 +35,7 @@ API_PORT = 4483
 DEFAULT_SERVER = f"http://127.0.0.1:{API_PORT}"
 _HOST = re.compile(r"([\w.-]+|\[[\da-fA-F:.]+\])(?::(\d+))?")
 T = TypeVar("T")
-TYPED = "hivemind.typed"
+TYPED_ARGS_KEY = "hivemind.typed"
 """The key under which click's `meta` stores the command line as the user typed it."""
 
 
@@ -45,7 +45,7 @@ class Session(Struct, frozen=True):
     Attributes:
         server: comma-separated node URLs.
         server_is_given: whether `server` comes from --server or HIVEMIND_SERVER rather than from the last login.
-        output: `table`, `json`, `yaml`, or a prefix from `TEMPLATES` followed by its template.
+        output: `table`, `json`, `yaml`, or a prefix from `TEMPLATE_FORMAT_PREFIXES` followed by its template.
         namespace: the namespace for new resources and unqualified names.
         namespace_by_flag: whether `namespace` comes from --namespace rather than from HIVEMIND_NAMESPACE.
         given_link: if set, overrides the URLs and CA that the saved contexts would give.
@@ -215,16 +215,17 @@ _NAMESPACE_HELP = "Namespace to use; . is the stack in the current directory."
 _OUTPUT_HELP = "Output format."
 
 
-TEMPLATES = ("jsonpath=", "custom-columns=", "go-template=")
+TEMPLATE_FORMAT_PREFIXES = ("jsonpath=", "custom-columns=", "go-template=")
 """The prefixes of the kubectl output formats that select fields with a template."""
 _GO_TEMPLATE = re.compile(r"(?P<kind>(?:go-)?template(?P<file>-?file)?)=(?P<value>.+)", re.DOTALL)
 
 
-class Outputs(click.Choice[str]):
+class OutputFormatType(click.Choice[str]):
     """The click type of ``--output``, which also accepts kubectl's formats.
 
     ``wide`` means ``table`` where it is not a choice, because detail views are always wide. Formats that start with a
-    prefix from `TEMPLATES` pass through unchanged. A ``go-template-file`` is read and becomes a ``go-template``.
+    prefix from `TEMPLATE_FORMAT_PREFIXES` pass through unchanged. A ``go-template-file`` is read and becomes a
+    ``go-template``.
     """
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
@@ -240,7 +241,7 @@ class Outputs(click.Choice[str]):
                 self.fail(f"{match['kind']}: {error}", param, ctx)
             return f"go-template={template}"
         kind, _, chosen = value.partition("=")
-        if value.startswith(TEMPLATES) and (chosen or kind != "go-template"):
+        if value.startswith(TEMPLATE_FORMAT_PREFIXES) and (chosen or kind != "go-template"):
             return value
         if kind.startswith(("jsonpath", "custom-columns", "go-template", "template")):
             example = "go-template='{{.metadata.name}}'" if "template" in kind else "jsonpath='{.metadata.name}'"
@@ -256,21 +257,23 @@ def _read_template(file: Path) -> str:
     return decode_text(read_file(file), file, fault="is not a template").replace("\r\n", "\n")
 
 
-OUTPUTS = Outputs(["table", "json", "yaml"])
+OUTPUTS = OutputFormatType(["table", "json", "yaml"])
 
 
-def _names_of_contexts(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+def _complete_context_name(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     return [name for name in load().contexts if name.startswith(incomplete)]
 
 
-def _names_of_namespaces(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
+def _complete_namespace_name(
+    context: click.Context, parameter: click.Parameter, incomplete: str
+) -> list[CompletionItem]:
     # Imported here, because only completion needs it.
     from hivemind.cli.connection.completed_names import make_completer
 
     return make_completer("namespace")(context, parameter, incomplete)
 
 
-_context_option = click.option("--context", help=_CONTEXT_HELP, shell_complete=_names_of_contexts)
+_context_option = click.option("--context", help=_CONTEXT_HELP, shell_complete=_complete_context_name)
 
 
 def add_outer_options(group: Callable[..., Any]) -> Callable[..., Any]:
@@ -280,7 +283,7 @@ def add_outer_options(group: Callable[..., Any]) -> Callable[..., Any]:
     @click.option("--token", help=_TOKEN_HELP)
     @_context_option
     @click.option("--output", "-o", type=OUTPUTS, help=_OUTPUT_HELP)
-    @click.option("--namespace", "-n", help=_NAMESPACE_HELP, shell_complete=_names_of_namespaces)
+    @click.option("--namespace", "-n", help=_NAMESPACE_HELP, shell_complete=_complete_namespace_name)
     @click.pass_context
     @functools.wraps(group)
     def with_outer(context: click.Context, /, **given: str | None) -> Any:
@@ -309,7 +312,7 @@ def pass_session(
     @click.option("--token", envvar="HIVEMIND_TOKEN", help=_TOKEN_HELP)
     @click.option("--output", "-o", type=outputs, default="table", show_default=True, help=_OUTPUT_HELP)
     @click.option(
-        "--namespace", "-n", envvar="HIVEMIND_NAMESPACE", help=_NAMESPACE_HELP, shell_complete=_names_of_namespaces
+        "--namespace", "-n", envvar="HIVEMIND_NAMESPACE", help=_NAMESPACE_HELP, shell_complete=_complete_namespace_name
     )
     @functools.wraps(command)
     # Translate errors inside the command, so that click adds the command's usage line.
@@ -339,7 +342,7 @@ def pass_session(
     return _context_option(with_session) if with_context else with_session
 
 
-details_options = functools.partial(pass_session, outputs=Outputs([*OUTPUTS.choices, "name"]))
+details_options = functools.partial(pass_session, outputs=OutputFormatType([*OUTPUTS.choices, "name"]))
 """A variant of `pass_session` that also allows ``-o name``, for commands that show a single resource."""
 
 

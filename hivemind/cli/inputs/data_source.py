@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from consensus.model.versions import MAX_BYTES, written
+from consensus.model.versions import MAX_BYTES, encode_as_text
 
 DATA_FILE = click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path)
 
@@ -49,5 +49,5 @@ def read_secret(file: Path | None, *, keep_newline: bool) -> bytes:
 
 def encode_field(name: str, data: bytes) -> dict[str, Any]:
     """Return the request body fields for `data`: the field `name`, and `encoding` if it is not plain text."""
-    text, encoding = written(data)
+    text, encoding = encode_as_text(data)
     return {name: text} if encoding == "text" else {name: text, "encoding": encoding}

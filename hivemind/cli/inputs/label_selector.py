@@ -15,17 +15,17 @@ _TERM = re.compile(
 )
 
 
-def selects(selector: str, label: Callable[[str], str | None]) -> bool:
+def matches_selector(selector: str, label: Callable[[str], str | None]) -> bool:
     """Return whether an object's labels match every term of `selector`.
 
     `label` looks up a label's value by its key. Raises ValueError if the selector is malformed.
     """
     # Evaluate every term, to catch malformed ones
-    held = [_holds(term.strip(), label) for term in _COMMA.split(selector)]
+    held = [_matches_term(term.strip(), label) for term in _COMMA.split(selector)]
     return all(held)
 
 
-def _holds(term: str, label: Callable[[str], str | None]) -> bool:
+def _matches_term(term: str, label: Callable[[str], str | None]) -> bool:
     match = _TERM.fullmatch(term)
     if match is None or (match["lacks"] and (match["operator"] or match["choice"])):
         raise ValueError(f"expected KEY=VALUE, KEY!=VALUE, KEY in (A, B), KEY or !KEY, got {term!r}")

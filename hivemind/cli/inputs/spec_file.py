@@ -24,7 +24,7 @@ _TEXT_FIELDS = ("env", "environment", "labels", "ports")
 
 Otherwise YAML would read `0755`, `1.10` and `22:22` as numbers, and `yes` as true.
 """
-_WORD_FIELDS = ("encryption", "policy", "probe", "proxy_protocol", "tls")
+_FIELDS_ACCEPTING_OFF = ("encryption", "policy", "probe", "proxy_protocol", "tls")
 """Fields that accept the word `off` or `no`, which YAML would otherwise read as false."""
 
 
@@ -140,14 +140,14 @@ def _parse_yaml(text: str, file: Path) -> Any:
             document = loader.get_single_node()
             if document is None:
                 return None
-            return loader.construct_document(_check_node(document, file, as_text=False, seen=set()))
+            return loader.construct_document(_normalize_yaml_node(document, file, as_text=False, seen=set()))
     except (TooLarge, bounded_yaml.MisleadingSpace) as error:
         raise click.UsageError(f"{file}: {error}") from None
     except yaml.YAMLError as error:
         raise click.UsageError(f"{file} is neither YAML nor JSON: {error}") from error
 
 
-def _check_node(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[int, bool]]) -> yaml.Node:
+def _normalize_yaml_node(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[int, bool]]) -> yaml.Node:
     """Retag a YAML tree so that timestamps, and the scalars in `_TEXT_FIELDS`, load as strings.
 
     Raises click.UsageError for duplicate keys.
@@ -166,7 +166,7 @@ def _check_node(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[i
     if isinstance(node, yaml.SequenceNode):
         # Items of `ports` may be mappings, whose numbers stay numbers.
         node.value = [
-            _check_node(item, file, as_text=as_text and isinstance(item, yaml.ScalarNode), seen=seen)
+            _normalize_yaml_node(item, file, as_text=as_text and isinstance(item, yaml.ScalarNode), seen=seen)
             for item in node.value
         ]
     elif isinstance(node, yaml.MappingNode):
@@ -178,6 +178,6 @@ def _check_node(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[i
             names.add(name)
             if key.tag != "tag:yaml.org,2002:merge":
                 key.tag = "tag:yaml.org,2002:str"  # `on` would be a boolean.
-            is_text = name in _TEXT_FIELDS or (name in _WORD_FIELDS and value.value in ("off", "no"))
-            node.value[number] = key, _check_node(value, file, as_text=as_text or is_text, seen=seen)
+            is_text = name in _TEXT_FIELDS or (name in _FIELDS_ACCEPTING_OFF and value.value in ("off", "no"))
+            node.value[number] = key, _normalize_yaml_node(value, file, as_text=as_text or is_text, seen=seen)
     return node

@@ -5,15 +5,15 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-Write = Callable[[str, bytes], None]
+WriteLines = Callable[[str, bytes], None]
 """An output callback. It receives the stream name (stdout or stderr) and complete lines."""
 _TIME = re.compile(rb"(?P<name>(?:\S+ \| )?)(?P<time>\d{4}-\d\d-\d\dT[\d:.]+Z) ")
 
 
-class NamedLines:
+class LinePrefixer:
     """Splits one log's output into lines, and prefixes each with `name`, if any, as docker compose does."""
 
-    def __init__(self, name: str, write: Write) -> None:
+    def __init__(self, name: str, write: WriteLines) -> None:
         self._prefix = f"{name} | ".encode() if name else b""
         self._write = write
         self._rest = {"stdout": b"", "stderr": b""}
@@ -30,7 +30,7 @@ class NamedLines:
                 self.feed(stream, b"\n")
 
 
-class LinesByTime:
+class LogMerger:
     """Collects timestamped lines from several logs, to merge them in time order.
 
     The timestamps are stripped from the output unless `timestamps` is set.

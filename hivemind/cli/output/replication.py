@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 _DEFAULTS = {"copies": 1, "pooled": False, "in_pool": False, "awaits_replica": False, "sync_interval": 2}
-_OF_COPIES = ("max_loss", "failover", "replication")
+_REPLICATION_FIELDS = ("max_loss", "failover", "replication")
 _UNITS_S = (("d", 86400), ("h", 3600), ("m", 60))
 
 
@@ -55,7 +55,9 @@ def list_copy_notes(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
 
 def format_volume(row: Mapping[str, Any]) -> dict[str, Any]:
     """Return a volume's details for display, with a readable summary in place of the raw replication fields."""
-    shown = {key: value for key, value in row.items() if key not in _OF_COPIES and _DEFAULTS.get(key, ...) != value}
+    shown = {
+        key: value for key, value in row.items() if key not in _REPLICATION_FIELDS and _DEFAULTS.get(key, ...) != value
+    }
     for key in ("recovery", "progress"):
         if detail := shown.pop(key, None):
             shown[key] = detail["message"]
@@ -112,9 +114,11 @@ def _describe_changes(replication: Mapping[str, Any]) -> dict[str, str]:
     """Describe a volume's current or failed move and its pending failover, keyed by their display labels."""
     changes = {}
     if move := replication["move"]:
-        changes["moving"] = f"moves to {_name_goal(move)} since {move['since']} ({move['stage']})"
+        changes["moving"] = f"moves to {_describe_move_target(move)} since {move['since']} ({move['stage']})"
     elif failed := replication["failed_move"]:
-        changes["failed_move"] = f"did not move to {_name_goal(failed)} at {failed['at']}: {failed['problem']}"
+        changes["failed_move"] = (
+            f"did not move to {_describe_move_target(failed)} at {failed['at']}: {failed['problem']}"
+        )
     if pending := replication["pending_failover"]:
         progress = (
             f"no automatic failover: {pending['problem']}" if pending["problem"] else ("a failover is about to start")
@@ -123,7 +127,7 @@ def _describe_changes(replication: Mapping[str, Any]) -> dict[str, str]:
     return changes
 
 
-def _name_goal(move: Mapping[str, Any]) -> str:
+def _describe_move_target(move: Mapping[str, Any]) -> str:
     if move["reason"] == "pool":
         return "the storage pool"
     return f"node {move['to']}" if move["to"] else "another node"

@@ -15,14 +15,14 @@ from hivemind.cli.specs.mount_forms import add_mounts
 from hivemind.cli.specs.route_forms import add_domains
 from hivemind.cli.specs.short_forms import expand_short_forms, parse_pair, parse_ports, restart
 
-_PLAIN = (
+_PASSTHROUGH_FIELDS = (
     "name", "image", "resolve_image", "mode", "replicas", "service", "node_affinity", "service_affinity",
     "priority_class", "spread", "rebalance", "reschedule_after", "keep_lost", "stop_signal", "stop_grace_period",
     "drain_timeout", "database", "without_copy",
 )  # fmt: skip
 
 
-def deploy_body(
+def make_deploy_body(
     file: Path | None,
     *,
     base: Mapping[str, Any] | None = None,
@@ -46,7 +46,7 @@ def deploy_body(
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
     body = dict(base or {}) if file is None else _read_app_file(file)
-    apply_options(body, options, _PLAIN)
+    apply_options(body, options, _PASSTHROUGH_FIELDS)
     if options["database"] == "off":
         del body["database"]
         if options["without_copy"] is None:

@@ -7,7 +7,7 @@ import click
 from hivemind.terminal.remarks import print_remark
 
 
-class WithContainerArgs(click.Command):
+class ContainerArgsCommand(click.Command):
     """A click command that collects a container's arguments in its `args` parameter.
 
     Extra words are accepted even without ``--``, but then a note tells the user how they were interpreted.

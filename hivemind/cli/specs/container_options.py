@@ -26,7 +26,7 @@ class _Cores(click.ParamType[float]):
 
 
 CORES = _Cores()
-_LISTS = {
+_LIST_FIELDS_BY_FLAG = {
     "group_add": "group_add",
     "cap_add": "cap_add",
     "cap_drop": "cap_drop",
@@ -37,7 +37,7 @@ _LISTS = {
     "dns_option": "dns_opt",
 }
 """Maps each repeatable flag to the list field of the spec that its values replace."""
-_PLAIN = {
+_SCALAR_FIELDS_BY_FLAG = {
     "workdir": "working_dir",
     "user": "user",
     "read_only": "read_only",
@@ -111,8 +111,8 @@ CONTAINER_OPTIONS = (
 
 def make_plain_settings(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the spec fields that the container flags replace entirely, rather than merge into."""
-    fields = {field: options[flag] for flag, field in _PLAIN.items() if options[flag] is not None}
-    fields |= {field: list(options[flag]) for flag, field in _LISTS.items() if options[flag]}
+    fields = {field: options[flag] for flag, field in _SCALAR_FIELDS_BY_FLAG.items() if options[flag] is not None}
+    fields |= {field: list(options[flag]) for flag, field in _LIST_FIELDS_BY_FLAG.items() if options[flag]}
     fields |= _parse_networks(options["network"])
     if options["gpus"] is not None:
         gpus = _parse_gpus(options["gpus"])
@@ -159,7 +159,7 @@ def make_mapped_settings(options: Mapping[str, Any]) -> dict[str, dict[str, Any]
         "extra_hosts": dict(_parse_host("--add-host", text) for text in options["add_host"]),
         "sysctls": dict(_parse_assignment("--sysctl", text) for text in options["sysctl"]),
         "env_fields": dict(_parse_assignment("--env-field", text) for text in options["env_field"]),
-        "logging": dict(_log_option("--log-opt", text) for text in options["log_opt"]),
+        "logging": dict(_parse_log_option("--log-opt", text) for text in options["log_opt"]),
     }
 
 
@@ -215,7 +215,7 @@ def _parse_ulimit(where: str, text: str) -> tuple[str, int | dict[str, int]]:
     return name, value
 
 
-def _log_option(where: str, text: str) -> tuple[str, str | int]:
+def _parse_log_option(where: str, text: str) -> tuple[str, str | int]:
     match text.partition("="):
         case "max-size", _, size if size:
             return "max_size", size

@@ -38,7 +38,7 @@ def apply_env_flags(
     """
     variables = {name: value for name, value in before.items() if name not in env_rm}
     for file in env_files:
-        variables |= _read(file)
+        variables |= _read_env_file(file)
     for text in env:
         if text and "=" not in text:
             if text not in os.environ:
@@ -50,7 +50,7 @@ def apply_env_flags(
     return variables
 
 
-def _read(file: Path) -> dict[str, str]:
+def _read_env_file(file: Path) -> dict[str, str]:
     """Read an env file. As with ``docker run``, quotes and dollar signs in a value are literal."""
     from api.formats.compose.loader.env_file import parse_env_variables
     from api.formats.compose.loader.errors import ComposeError

@@ -15,9 +15,9 @@ from consensus.model.tmpfs import parse_tmpfs
 
 _VOLUME_FORM = "[NAME:|/HOST/PATH:]PATH[:ro|:shared]"
 _TMPFS_FORM = "PATH[:size=SIZE,mode=MODE,uid=N,gid=N,exec]"
-_DATA_FORM = "NAME[:PATH]|VARIABLE=NAME"
+_SECRET_OR_CONFIG_FORM = "NAME[:PATH]|VARIABLE=NAME"
 _MODES: dict[str, dict[str, bool]] = {"": {}, "rw": {}, "ro": {"read_only": True}, "shared": {"shared": True}}
-_TARGETS = ("target", "dst", "destination")
+_TARGET_KEYS = ("target", "dst", "destination")
 
 
 class _Mount(click.types.StringParamType):
@@ -28,7 +28,7 @@ class _Mount(click.types.StringParamType):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         parts = dict(part.partition("=")[::2] for part in str(value).split(","))
-        if (target := next((parts.pop(name) for name in _TARGETS if name in parts), None)) is None:
+        if (target := next((parts.pop(name) for name in _TARGET_KEYS if name in parts), None)) is None:
             return value
         if (kind := parts.pop("type", "volume")) == "tmpfs":
             self.fail(f"use --tmpfs {target}", param, ctx)
@@ -48,14 +48,14 @@ MOUNT_OPTIONS = (
         "--secret",
         "secrets",
         multiple=True,
-        metavar=_DATA_FORM,
+        metavar=_SECRET_OR_CONFIG_FORM,
         help="Mount a secret at PATH (default: /run/secrets/NAME), or set it as a variable (repeatable).",
     ),
     click.option(
         "--config",
         "configs",
         multiple=True,
-        metavar=_DATA_FORM,
+        metavar=_SECRET_OR_CONFIG_FORM,
         help="Mount a config file at PATH (default: /NAME), or set it as a variable (repeatable).",
     ),
     click.option(
@@ -106,9 +106,9 @@ def add_mounts(
         body["anonymous_volumes"] = [path for path in body["anonymous_volumes"] if path not in taken]
     body.update(given)
     if secrets:
-        body["secrets"] = [_parse_data("--secret", text) for text in secrets]
+        body["secrets"] = [_parse_secret_or_config("--secret", text) for text in secrets]
     if configs:
-        body["configs"] = [_parse_data("--config", text) for text in configs]
+        body["configs"] = [_parse_secret_or_config("--config", text) for text in configs]
 
 
 def expand_mounts(body: dict[str, Any]) -> None:
@@ -123,17 +123,18 @@ def expand_mounts(body: dict[str, Any]) -> None:
     for name in ("secrets", "configs"):
         if isinstance(data := body.get(name), list):
             body[name] = [
-                _parse_data(f"{name}[{i}]", item) if isinstance(item, str) else item for i, item in enumerate(data)
+                _parse_secret_or_config(f"{name}[{i}]", item) if isinstance(item, str) else item
+                for i, item in enumerate(data)
             ]
 
 
-def _parse_data(where: str, text: str) -> dict[str, Any]:
+def _parse_secret_or_config(where: str, text: str) -> dict[str, Any]:
     variable, equals, source = text.partition("=")
     if equals and variable and source and ":" not in source:
         return {"name": source, "env": variable}
     name, colon, path = text.partition(":")
     if equals or not name or (colon and not path):
-        raise click.UsageError(f"{where}: expected {_DATA_FORM}, got {text!r}")
+        raise click.UsageError(f"{where}: expected {_SECRET_OR_CONFIG_FORM}, got {text!r}")
     return {"name": name, **({"target": path} if path else {})}
 
 

@@ -11,7 +11,7 @@ import click
 
 from consensus.model.spec_merge import is_keyed_list
 from consensus.model.spec_patch import FieldValue, InvalidPatch, combine_patches, format_patch, name_path, parse_patch
-from hivemind.cli.specs.app_spec import deploy_body
+from hivemind.cli.specs.app_spec import make_deploy_body
 from hivemind.cli.specs.route_forms import parse_route
 from hivemind.cli.specs.strategy_options import make_strategy_body
 
@@ -36,10 +36,10 @@ def make_change(
     `current` is the service's running spec, if it has one.
     """
     patch = _read_spec_flags(current, options) | ({} if schedule is None else {"schedule": schedule})
-    entries = _parse("the flags", patch)
+    entries = _parse_patch_for_flag("the flags", patch)
     entries += (FieldValue(("env", name)) for name in env_rm)
     for name in removals:
-        entries += _parse("--remove", _nest(name, None))
+        entries += _parse_patch_for_flag("--remove", _nest(name, None))
     for text in fields:
         entries += _read_field(text)
     known = {(each["domain"], each.get("path", "/")): each for each in current.get("routes") or ()}
@@ -58,7 +58,7 @@ def _read_spec_flags(current: Mapping[str, Any], options: dict[str, Any]) -> dic
     required = {"name": "-", "image": "-"}
 
     def read(base: Mapping[str, Any]) -> dict[str, Any]:
-        return deploy_body(None, base={**required, **base}, name=None, domains=(), env_rm=(), **options)
+        return make_deploy_body(None, base={**required, **base}, name=None, domains=(), env_rm=(), **options)
 
     given = {field: value for field, value in read({}).items() if required.get(field) != value or value is None}
     merged = read({field: current[field] for field in _MERGED_BY_FLAGS if current.get(field)})
@@ -72,7 +72,7 @@ def _nest(name: str, value: Any) -> dict[str, Any]:
     return {field.replace("-", "_"): {key: value} if dot else value}
 
 
-def _parse(place: str, patch: Mapping[str, Any]) -> list[FieldValue]:
+def _parse_patch_for_flag(place: str, patch: Mapping[str, Any]) -> list[FieldValue]:
     try:
         return parse_patch(patch)
     except InvalidPatch as error:
@@ -90,9 +90,9 @@ def _read_field(text: str) -> list[FieldValue]:
     with suppress(ValueError):
         parsed = json.loads(value)
         if isinstance(parsed, dict | list) and (is_keyed_list(name.partition(".")[0]) or "." not in name):
-            return _parse("--field", _nest(name, parsed))
+            return _parse_patch_for_flag("--field", _nest(name, parsed))
         return parse_patch(_nest(name, parsed))
-    return _parse("--field", _nest(name, value))
+    return _parse_patch_for_flag("--field", _nest(name, value))
 
 
 def _parse_redirect(text: str) -> dict[str, Any]:

@@ -18,10 +18,10 @@ DOMAIN_OPTION = click.option(
 
 def parse_route(where: str, text: str) -> dict[str, Any]:
     """Parse a route in the short syntax. Raises click.UsageError, prefixed with `where`."""
-    from consensus.model.http_route import route_fields
+    from consensus.model.http_route import parse_route_shorthand
 
     try:
-        return route_fields(text)
+        return parse_route_shorthand(text)
     except ValueError as error:
         raise click.UsageError(f"{where}: {error}") from None
 

@@ -14,7 +14,7 @@ from hivemind.cli.specs.container_options import expand_settings
 from hivemind.cli.specs.mount_forms import expand_mounts
 from hivemind.cli.specs.route_forms import expand_routes
 
-_HIGHEST_PORT = 65535
+_MAX_PORT = 65535
 _RANGES = re.compile(
     r"(?:(?P<before>.*:)?(?P<host>\d+)-(?P<host_end>\d+):)?(?P<first>\d+)-(?P<last>\d+)(?P<after>/\w+)?"
 )
@@ -96,8 +96,8 @@ def _parse_range(where: str, text: str) -> list[dict[str, Any]]:
         host, host_end = int(ranges["host"] or 0), int(ranges["host_end"] or 0)
         if last < first or (host and host_end - host != last - first):
             raise click.UsageError(f"{where}: expected ranges of the same length, got {text!r}")
-        if last > _HIGHEST_PORT:
-            raise click.UsageError(f"{where}: expected ports up to {_HIGHEST_PORT}, got {text!r}")
+        if last > _MAX_PORT:
+            raise click.UsageError(f"{where}: expected ports up to {_MAX_PORT}, got {text!r}")
         before, after = ranges["before"] or "", ranges["after"] or ""
         return [
             _parse_port(where, f"{before}{f'{host + i}:' if host else ''}{first + i}{after}")
@@ -131,12 +131,12 @@ def _parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
     return ipaddress.IPv4Address(text)
 
 
-_OF_KUBERNETES = {"Always": "always", "OnFailure": "on-failure", "Never": "no"}
+_KUBERNETES_RESTART_POLICIES = {"Always": "always", "OnFailure": "on-failure", "Never": "no"}
 
 
 def restart(where: str, text: str) -> dict[str, Any]:
     policy, colon, attempts = text.partition(":")
-    policy = _OF_KUBERNETES.get(policy, policy)
+    policy = _KUBERNETES_RESTART_POLICIES.get(policy, policy)
     if policy == "unless-stopped":
         # A stopped app has no replicas, so `always` already behaves like `unless-stopped`.
         policy = "always"

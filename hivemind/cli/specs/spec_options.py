@@ -124,5 +124,5 @@ add_field_options = combine_options(_OPTIONS)
 add_spec_options = combine_options((_FILE_OPTION, *_OPTIONS))
 """A decorator that adds ``--file`` and all spec flags.
 
-`app_spec.deploy_body` turns them into a request body.
+`app_spec.make_deploy_body` turns them into a request body.
 """

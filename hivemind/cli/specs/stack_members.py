@@ -17,7 +17,7 @@ def find_stack(spec: Mapping[str, Any]) -> str | None:
     return stack if stack == spec.get("namespace") else None
 
 
-def note_manual_change(spec: Mapping[str, Any]) -> None:
+def warn_of_manual_change(spec: Mapping[str, Any]) -> None:
     if stack := find_stack(spec):
         print_remark(
             f"note: the next deploy of stack {stack} reverts this change; `hivemind set {spec['name']} -n {stack}` with"

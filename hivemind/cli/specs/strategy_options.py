@@ -9,7 +9,7 @@ import click
 
 from hivemind.cli.inputs.option_groups import combine_options
 
-TYPES = ("simple", "rolling-update", "blue-green", "canary", "ab-testing")
+STRATEGY_TYPES = ("simple", "rolling-update", "blue-green", "canary", "ab-testing")
 _FIELDS = (
     "max_surge",
     "max_unavailable",
@@ -32,7 +32,9 @@ _FIELDS = (
 _HOOKS = ("pre", "post", "rollback")
 _OPTIONS = (
     click.option(
-        "--strategy", type=click.Choice(TYPES), help="Update strategy (default: the app's, else rolling-update)."
+        "--strategy",
+        type=click.Choice(STRATEGY_TYPES),
+        help="Update strategy (default: the app's, else rolling-update).",
     ),
     click.option("--max-surge", help="Rolling: number or percentage of extra replicas during the update."),
     click.option("--max-unavailable", help="Rolling: number or percentage of replicas that may be unavailable."),

@@ -20,7 +20,7 @@ unset_option = click.option(
 )
 
 
-def clear(body: dict[str, Any], names: Sequence[str], kind: type[Struct], *, file: Path | None) -> None:
+def unset_fields(body: dict[str, Any], names: Sequence[str], kind: type[Struct], *, file: Path | None) -> None:
     """Remove the fields `names` from `body`, a spec of the type `kind`. Fields that are not set are ignored.
 
     Raises click.UsageError for unknown fields, and if the spec comes from a file.

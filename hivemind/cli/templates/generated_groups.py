@@ -9,7 +9,7 @@ from typing import NamedTuple
 import click
 
 
-class PlainNoun(NamedTuple):
+class CrudResourceType(NamedTuple):
     """The description of a CRUD resource type, from which its commands are generated. See generated_nouns.py.
 
     Attributes:
@@ -30,7 +30,7 @@ class PlainNoun(NamedTuple):
     columns: Mapping[str, str]
 
 
-def make_group(noun: PlainNoun) -> click.Group:
+def make_group(noun: CrudResourceType) -> click.Group:
     """Build the command group for a resource type, with `ls`, `info`, `create`, `update` and `delete`."""
     # Imported lazily, because every command imports the list of CRUD resource types, and with it this module.
     from hivemind.cli.connection.session import Session, pass_session

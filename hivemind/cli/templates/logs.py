@@ -27,12 +27,12 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
     from hivemind.client.models import Scalar
 
-choose_container = click.option("--container", "-c", help="Init container or sidecar (default: the main container).")
-_PRINT_S = 2.0
-_TIME = "RFC 3339, Unix seconds, or a time ago such as 5m"
+container_option = click.option("--container", "-c", help="Init container or sidecar (default: the main container).")
+_MIN_FOLLOW_S = 2.0
+_TIME_FORMAT_HELP = "RFC 3339, Unix seconds, or a time ago such as 5m"
 
 
-def parse_moment(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+def parse_time_option(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
     """Convert a relative time such as ``5m`` to Unix seconds. Other values are passed on for the API to parse."""
     if value is None:
         return None
@@ -44,7 +44,7 @@ def parse_moment(context: click.Context, parameter: click.Parameter, value: str 
     try:
         return f"{time.time() - duration_s(value):.3f}"
     except ValueError as error:
-        raise click.BadParameter(f"expected {_TIME}, got {value!r}") from error
+        raise click.BadParameter(f"expected {_TIME_FORMAT_HELP}, got {value!r}") from error
 
 
 def report_assumed_zone(text: str) -> None:
@@ -61,7 +61,7 @@ def report_assumed_zone(text: str) -> None:
         print_remark(f"The time is {moment.isoformat(' ')} UTC. Append an offset such as +01:00 for another zone.")
 
 
-class _Lines(click.IntRange):
+class _LineCountType(click.IntRange):
     """The click type of ``--tail``: a line count, or ``all`` (Docker) or -1 (kubectl) for no limit."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
@@ -73,18 +73,18 @@ _OPTIONS = (
     click.option(
         "--tail",
         "--lines",
-        type=_Lines(min=0),
+        type=_LineCountType(min=0),
         metavar="N",
         help="Number of lines to show from the end of each container's logs; also -n N.",
     ),
-    click.option("--since", callback=parse_moment, help=f"Show logs since this time ({_TIME})."),
-    click.option("--until", callback=parse_moment, help=f"Show logs until this time ({_TIME})."),
+    click.option("--since", callback=parse_time_option, help=f"Show logs since this time ({_TIME_FORMAT_HELP})."),
+    click.option("--until", callback=parse_time_option, help=f"Show logs until this time ({_TIME_FORMAT_HELP})."),
     click.option("--timestamps", "-t", is_flag=True, help="Show timestamps."),
     click.option("--grep", "-g", metavar="TEXT", help="Only lines that contain this text; --tail then counts these."),
     click.option("--ignore-case", "-i", is_flag=True, help="Ignore case when searching."),
     # Unlike in kubectl, no flag is needed after a restart: the log already includes the earlier output.
     click.option("--previous", "-p", is_flag=True, help="Include replicas removed within the last day."),
-    choose_container,
+    container_option,
     # Accepted and ignored: with several containers, each line is prefixed anyway.
     click.option("--prefix", is_flag=True, hidden=True, expose_value=False),
     click.option("--max-log-requests", hidden=True, expose_value=False),
@@ -105,11 +105,11 @@ def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return combine_options(_OPTIONS)(pass_session(with_lines))
 
 
-def _compute_left_s(until: Scalar) -> float:
+def _compute_follow_time_s(until: Scalar) -> float:
     """Return how many seconds to follow a log that ends at `until`: at least enough to print existing lines."""
     from api.http.times import parse_time
 
-    return math.inf if until is None else max(_PRINT_S, parse_time(str(until)) - time.time())
+    return math.inf if until is None else max(_MIN_FOLLOW_S, parse_time(str(until)) - time.time())
 
 
 class LogSource(NamedTuple):
@@ -148,7 +148,7 @@ def print_all_logs(
     With `follow`, lines are streamed in order of arrival until the logs end. Otherwise, several logs are merged by
     timestamp.
     """
-    from hivemind.cli.output.log_lines import LinesByTime, NamedLines
+    from hivemind.cli.output.log_lines import LinePrefixer, LogMerger
 
     several = len(sources) > 1
     by_time = several and not follow
@@ -164,7 +164,7 @@ def print_all_logs(
 
     async def copy(client: AsyncRequests, source: LogSource, write: Callable[[str, bytes], None]) -> None:
         path = "".join(f"/{path_part(part)}" for part in (*source.owner, "logs"))
-        lines = NamedLines(source.name, write) if several else None
+        lines = LinePrefixer(source.name, write) if several else None
         own = {**query, "container": source.side} if source.side else query
         async with client.output(path, follow=follow, **own) as output:
             async for stream, data in output:
@@ -175,13 +175,13 @@ def print_all_logs(
     async def copy_until_then(client: Client) -> None:
         import trio
 
-        with trio.move_on_after(_compute_left_s(query.get("until"))):
+        with trio.move_on_after(_compute_follow_time_s(query.get("until"))):
             async with trio.open_nursery() as nursery:
                 for source in sources:
                     nursery.start_soon(copy, client, source, write)
 
     async def copy_by_time(client: AsyncRequests) -> None:
-        merged = LinesByTime(timestamps=timestamps)
+        merged = LogMerger(timestamps=timestamps)
         for source in sources:
             await copy(client, source, merged.add)
         for stream, line in merged.sorted():

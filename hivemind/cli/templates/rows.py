@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.namespace import DEFAULT
-from hivemind.cli.connection.session import OUTPUTS, TEMPLATES, Outputs, Session, pass_session
+from hivemind.cli.connection.session import OUTPUTS, TEMPLATE_FORMAT_PREFIXES, OutputFormatType, Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.terminal.printing import format_cell, get_field, show
 from hivemind.terminal.remarks import print_remark
@@ -25,8 +25,8 @@ from hivemind.terminal.terminal_text import get_unfiltered
 Row = dict[str, Any]
 
 
-_OUTPUTS = Outputs([*OUTPUTS.choices, "wide", "name"])
-_WATCH_S = 2.0
+_OUTPUTS = OutputFormatType([*OUTPUTS.choices, "wide", "name"])
+_WATCH_INTERVAL_S = 2.0
 _CLEAR_SCREEN = "\x1b[2J\x1b[1;1H"
 _DOCKER_FIELDS = {
     "config.env": "environment",
@@ -64,11 +64,11 @@ _DOCKER_COLUMNS = {
 
 Used if a row has no field of that name.
 """
-_ADDRESSES = re.compile(
+_IP_ADDRESS_TEMPLATE = re.compile(
     r"\{\{ *range [^}]*\.NetworkSettings\.Networks *\}\}(\{\{ *\.IPAddress *\}\}\s*)\{\{ *end *\}\}"
 )
 """Matches the template commonly used with Docker to print a container's IP addresses."""
-_FIELDS = {
+_KUBECTL_SELECTOR_FIELDS = {
     "metadata.name": "name",
     "metadata.namespace": "namespace",
     "spec.nodeName": "node_id",
@@ -76,7 +76,7 @@ _FIELDS = {
 }
 """Maps the fields of kubectl's --field-selector to Hivemind's."""
 _DOCKER_STATUSES = {"exited": ("completed", "failed", "stopped"), "dead": ("lost",), "up": ("running",)}
-_WHOLE = re.compile(r"\{\{\s*json\s+\.\s*\}\}")
+_WHOLE_ROW_JSON = re.compile(r"\{\{\s*json\s+\.\s*\}\}")
 _PLACEHOLDER = re.compile(r"\{\{\s*(?P<json>json\s+)?\.(?P<name>[\w.-]*)\s*\}\}")
 _OPTIONS = (
     click.option("--quiet", "-q", is_flag=True, help="Print only names or IDs."),
@@ -102,7 +102,7 @@ _OPTIONS = (
     ),
     click.option("--all-namespaces", "-A", is_flag=True, help="List all namespaces, ignoring HIVEMIND_NAMESPACE."),
 )
-_HABITS = (
+_COMPAT_OPTIONS = (
     click.option("--no-trunc", "is_wide", is_flag=True, hidden=True),
     click.option("--all", "-a", is_flag=True, hidden=True),
     click.option("--no-stream", is_flag=True, hidden=True, expose_value=False),
@@ -113,11 +113,11 @@ _HABITS = (
     click.option("--bare", is_flag=True, hidden=True),
 )
 """Hidden flags, mostly for compatibility with Docker and kubectl."""
-_TIMES = ("created_at", "started_at", "joined_at", "timestamp")
+_CREATION_TIME_FIELDS = ("created_at", "started_at", "joined_at", "timestamp")
 """The equivalents of kubectl's `creationTimestamp`. The first field that a row has is used."""
 
 
-class View(Struct, frozen=True):
+class ListView(Struct, frozen=True):
     """The settings with which an ``ls`` command filters, sorts and prints its rows.
 
     Attributes:
@@ -139,21 +139,21 @@ class View(Struct, frozen=True):
     optional: Collection[str] = ()
 
     @classmethod
-    def from_template(cls, template: str) -> View:
+    def from_template(cls, template: str) -> ListView:
         """Create a view that prints only the fields named in `template`."""
         return cls({}, lambda row: row, quiet=False, no_headers=False, filters=(), template=template)
 
     def print(self, output: str, rows: Sequence[Row]) -> None:
         """Filter and print the rows. Raises click.UsageError if a flag names an unknown field."""
         rows = self.filter_rows(rows)
-        if output in ("json", "yaml") or output.startswith(TEMPLATES):
+        if output in ("json", "yaml") or output.startswith(TEMPLATE_FORMAT_PREFIXES):
             show(output, rows, headers=not self.no_headers)
             return
         cells = list(map(self.readable, rows))
         if self.quiet or output == "name":
             for row in cells:
                 click.echo(self._format_name(row))
-        elif self.template is not None and (self.template == "json" or _WHOLE.fullmatch(self.template)):
+        elif self.template is not None and (self.template == "json" or _WHOLE_ROW_JSON.fullmatch(self.template)):
             for item in rows:
                 click.echo(json.dumps(item))
         elif self.template is not None:
@@ -178,8 +178,8 @@ class View(Struct, frozen=True):
                 raise click.UsageError(f"--filter: expected FIELD=VALUE, got {name!r}")
 
         def chosen(row: Row) -> bool:
-            return all(self._passes(row, name, value) for name, _, value in wanted) and all(
-                self._is_labelled(row, text) for text in self.selectors
+            return all(self._matches_filter(row, name, value) for name, _, value in wanted) and all(
+                self._matches_selector(row, text) for text in self.selectors
             )
 
         found = list(filter(chosen, rows))
@@ -190,13 +190,15 @@ class View(Struct, frozen=True):
         name = path.strip("{}").removeprefix(".").removeprefix("metadata.")
 
         def key(row: Row) -> tuple[bool, Any]:
-            times = [each for each in _TIMES if each in row] if name.lower().endswith("timestamp") else []
+            times = (
+                [each for each in _CREATION_TIME_FIELDS if each in row] if name.lower().endswith("timestamp") else []
+            )
             value = self._get_value("--sort-by", row, times[0] if times else name)
             return value is None, value if isinstance(value, int | float) else format_cell(value)
 
         return sorted(rows, key=key)
 
-    def _passes(self, row: Row, name: str, value: str) -> bool:
+    def _matches_filter(self, row: Row, name: str, value: str) -> bool:
         match name, value:
             # Docker filters that do not correspond to a field.
             case "ancestor", _ if "image" in row:
@@ -211,18 +213,18 @@ class View(Struct, frozen=True):
             case "status", _ if value in _DOCKER_STATUSES:
                 return row.get("status") in _DOCKER_STATUSES[value]
             # Also match `responsible`, as the API does, so that offboarding finds everything that depends on a user.
-            case "owner", _ if _has(row.get("responsible", []), value):
+            case "owner", _ if _matches_glob(row.get("responsible", []), value):
                 return True
         # As with Docker, filtering by an app's name also finds its containers.
-        is_of_app = name == "name" and "app" in row and _has(row["app"], value)
-        return is_of_app or _has(self._get_value("--filter", row, name), value)
+        is_of_app = name == "name" and "app" in row and _matches_glob(row["app"], value)
+        return is_of_app or _matches_glob(self._get_value("--filter", row, name), value)
 
-    def _is_labelled(self, row: Row, selector: str) -> bool:
+    def _matches_selector(self, row: Row, selector: str) -> bool:
         """Return whether a row matches a label selector.
 
         The row's own fields count as labels too, so ``app=web`` matches the containers of the app web.
         """
-        from hivemind.cli.inputs.label_selector import selects
+        from hivemind.cli.inputs.label_selector import matches_selector
 
         def label(key: str) -> str | None:
             if "labels" not in row and key not in row:
@@ -231,14 +233,14 @@ class View(Struct, frozen=True):
             return labels.get(key, str(row[key]) if key in row else None)
 
         try:
-            return selects(selector, label)
+            return matches_selector(selector, label)
         except ValueError as error:
             raise click.UsageError(f"--selector: {error}") from None
 
     def _print_template(self, template: str, rows: Sequence[Row]) -> None:
         """Print the rows using a Docker ``--format`` template. Only field references are supported."""
         table = template.startswith("table ")
-        template = _ADDRESSES.sub(r"\1", template.removeprefix("table "))
+        template = _IP_ADDRESS_TEMPLATE.sub(r"\1", template.removeprefix("table "))
         template = template.replace("\\t", "\t").replace("\\n", "\n")
         if "{{" in _PLACEHOLDER.sub("", template):
             advice = "-o go-template knows `range` and `if`"
@@ -249,10 +251,10 @@ class View(Struct, frozen=True):
             show("table", cells, {name.upper(): name for name in names}, headers=not self.no_headers)
             return
         for row in rows:
-            click.echo(self._fill(template, row))
+            click.echo(self._render_template(template, row))
 
-    def _fill(self, template: str, row: Row) -> str:
-        template = _WHOLE.sub(lambda match: json.dumps(row), template)
+    def _render_template(self, template: str, row: Row) -> str:
+        template = _WHOLE_ROW_JSON.sub(lambda match: json.dumps(row), template)
 
         def text(match: re.Match[str]) -> str:
             value = self._get_value("--format", row, match["name"])
@@ -293,7 +295,7 @@ def _normalise(name: str) -> str:
     return re.sub(r"[^a-z0-9.]", "", name.lower())
 
 
-def _has(value: Any, wanted: str) -> bool:
+def _matches_glob(value: Any, wanted: str) -> bool:
     """Return whether `value`, or any of its items, matches the glob pattern `wanted`.
 
     A mapping's entries match both as ``KEY`` and as ``KEY=VALUE``.
@@ -329,9 +331,9 @@ def list_options(
     The decorator adds the list flags and `pass_session`. The function receives a session whose output is never ``wide``
     or ``name``.
 
-    `columns`, `readable`, `qualified` and `optional` are described in `View`. `notes` returns lines to print below the
-    table on a terminal. Two callbacks can replace `columns`: `choose_columns` is called with the command's own options,
-    and `fit_columns` with the rows.
+    `columns`, `readable`, `qualified` and `optional` are described in `ListView`. `notes` returns lines to print below
+    the table on a terminal. Two callbacks can replace `columns`: `choose_columns` is called with the command's own
+    options, and `fit_columns` with the rows.
     """
 
     def decorate(read: Callable[..., Sequence[Row]]) -> Callable[..., None]:
@@ -357,7 +359,9 @@ def list_options(
             filters = [*filters, *_translate_selector(field_selector)]
             chosen = columns if choose_columns is None else choose_columns(**options)
             shown = _add_label_column(chosen) if show_labels else chosen
-            view = View(shown, readable, quiet, no_headers, filters, template, selectors, sort_by, optional=optional)
+            view = ListView(
+                shown, readable, quiet, no_headers, filters, template, selectors, sort_by, optional=optional
+            )
             if is_wide and session.output == "table":
                 session = replace(session, output="wide")
             if all_namespaces:
@@ -378,7 +382,7 @@ def list_options(
             else:
                 write(read(own, **options))
 
-        return combine_options((*_OPTIONS, *_HABITS))(pass_session(ls, outputs=_OUTPUTS))
+        return combine_options((*_OPTIONS, *_COMPAT_OPTIONS))(pass_session(ls, outputs=_OUTPUTS))
 
     return decorate
 
@@ -387,11 +391,11 @@ def _translate_selector(fields: str | None) -> Iterator[str]:
     """Translate kubectl's ``status.phase=Running,spec.nodeName=node-1`` to filters."""
     for text in (fields or "").split(",") if fields else ():
         name, _, value = text.replace("==", "=").partition("=")
-        if name not in _FIELDS:
+        if name not in _KUBECTL_SELECTOR_FIELDS:
             raise click.UsageError(
-                f"--field-selector: expected {', '.join(_FIELDS)}, got {name!r}; --filter knows others"
+                f"--field-selector: expected {', '.join(_KUBECTL_SELECTOR_FIELDS)}, got {name!r}; --filter knows others"
             )
-        yield f"{_FIELDS[name]}={value.lower()}"
+        yield f"{_KUBECTL_SELECTOR_FIELDS[name]}={value.lower()}"
 
 
 def _add_label_column(columns: Mapping[str, str]) -> Mapping[str, str]:
@@ -413,6 +417,6 @@ def _watch(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], N
                 click.echo(_CLEAR_SCREEN if sys.stdout.isatty() else "", get_unfiltered(sys.stdout), nl=False)
                 write(rows)
             before = rows
-            run_interruptible(trio.sleep, _WATCH_S)
+            run_interruptible(trio.sleep, _WATCH_INTERVAL_S)
     except KeyboardInterrupt:
         click.echo()

@@ -19,10 +19,10 @@ if TYPE_CHECKING:
     from hivemind.client import Response
     from hivemind.client._async.requests import AsyncRequests
 
-SEVERAL: dict[str, Any] = {"nargs": -1, "required": True}
+MULTIPLE_NAMES: dict[str, Any] = {"nargs": -1, "required": True}
 """The keyword arguments of a `click.argument` that accepts one or more names."""
-_OF_SEVERAL = ("info", "delete", "rm", "suspend", "resume", "usage")
-_NAMESPACED = {
+_MULTI_NAME_COMMANDS = ("info", "delete", "rm", "suspend", "resume", "usage")
+_NAMESPACED_PATHS = {
     f"{path}/{{name}}"
     for path in (
         "/apps",
@@ -34,7 +34,7 @@ _NAMESPACED = {
         "/certificates",
     )
 }
-_VERSIONS = {"VERSION": "version", "CREATED": "created_at", "CREATED BY": "created_by", "IN USE": "in_use"}
+_VERSION_COLUMNS = {"VERSION": "version", "CREATED": "created_at", "CREATED BY": "created_by", "IN USE": "in_use"}
 
 
 def add_list(
@@ -74,11 +74,11 @@ def add_request(
     """Add a command called `name` to `group`, which sends one request without a body.
 
     The variables in `path`, such as ``/groups/{name}``, become the command's arguments, and `text` is its help.
-    Commands listed in `_OF_SEVERAL` accept several names if the path has one variable. `readable` converts the response
-    for table output. A namespaced resource is deleted only if it is in the chosen namespace.
+    Commands listed in `_MULTI_NAME_COMMANDS` accept several names if the path has one variable. `readable` converts the
+    response for table output. A namespaced resource is deleted only if it is in the chosen namespace.
     """
     variables = re.findall(r"\{(\w+)\}", path)
-    several = name in _OF_SEVERAL and len(variables) == 1
+    several = name in _MULTI_NAME_COMMANDS and len(variables) == 1
 
     def send(session: Session, **arguments: Any) -> None:
         def request(client: AsyncRequests, values: Mapping[str, str]) -> Coroutine[Any, Any, Response]:
@@ -89,11 +89,13 @@ def add_request(
 
         async def one(client: AsyncRequests, value: str) -> Any:
             values = {variables[0]: value}
-            if method != "DELETE" or path not in _NAMESPACED:
+            if method != "DELETE" or path not in _NAMESPACED_PATHS:
                 return shown((await request(client, values)).data)
-            from hivemind.cli.connection.own_namespace import change_own
+            from hivemind.cli.connection.own_namespace import change_in_namespace
 
-            answer = await change_own(client, path.format(name=path_part(value)), lambda: request(client, values))
+            answer = await change_in_namespace(
+                client, path.format(name=path_part(value)), lambda: request(client, values)
+            )
             return shown(answer.data)
 
         if several:
@@ -103,7 +105,7 @@ def add_request(
 
     command = (details_options if name == "info" else pass_session)(send)
     for argument in reversed(variables):
-        command = click.argument(argument, **SEVERAL if several else {})(command)
+        command = click.argument(argument, **MULTIPLE_NAMES if several else {})(command)
     group.command(name, help=text)(command)
 
 
@@ -115,7 +117,7 @@ def add_versions(group: click.Group, path: str, text: str) -> None:
     @pass_session
     def versions(session: Session, name: str) -> None:
         rows = session.ask(lambda client: client.get(f"{path}/{path_part(name)}/versions"))["versions"]
-        show(session.output, rows, _VERSIONS)
+        show(session.output, rows, _VERSION_COLUMNS)
 
 
 def run_for_each(

@@ -15,25 +15,27 @@ from hivemind.client import ApiError, Client
 from hivemind.client._async.requests import AsyncRequests
 from hivemind.client.address import path_part
 from hivemind.terminal.progress import show_bar
-from hivemind.terminal.remarks import Exit
-from hivemind.watching.polling import look_until
+from hivemind.terminal.remarks import ExitCode
+from hivemind.watching.polling import poll_until
 
 App = tuple[str, str]
 """An app's namespace and name."""
 
 
-async def count_moving(client: AsyncRequests, node_id: str) -> Counter[App]:
+async def count_replicas_before_drain(client: AsyncRequests, node_id: str) -> Counter[App]:
     """For each app with a serving replica on the node, count its serving replicas in the whole cluster."""
     try:
-        there = {app for app, _ in await _list_answering(client, node_id=node_id)}
-        return Counter([app for app in sorted(there) for _ in await _list_answering(client, app)])
+        there = {app for app, _ in await _list_serving_replicas(client, node_id=node_id)}
+        return Counter([app for app in sorted(there) for _ in await _list_serving_replicas(client, app)])
     except ApiError as error:
         if error.status != 403:
             raise
         return Counter()  # An API key may have permission to read nodes but not apps.
 
 
-async def _list_answering(client: AsyncRequests, app: App | None = None, **filters: str) -> list[tuple[App, str]]:
+async def _list_serving_replicas(
+    client: AsyncRequests, app: App | None = None, **filters: str
+) -> list[tuple[App, str]]:
     if app is not None:
         filters |= {"namespace": app[0], "app": app[1]}
     rows = (await client.get("/containers", status="running", limit=1000, **filters))["containers"]
@@ -59,12 +61,12 @@ async def _wait_for_apps(client: Client, moved: Counter[App], timeout_s: float) 
                 if error.status != 404:
                     raise
                 wanted = 0
-            if len(await _list_answering(client, app)) >= min(count, wanted):
+            if len(await _list_serving_replicas(client, app)) >= min(count, wanted):
                 del waiting[app]
         return not waiting
 
     if not await look():
-        await look_until(look, timeout_s)
+        await poll_until(look, timeout_s)
     return list(waiting)
 
 
@@ -81,35 +83,35 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float, moved: 
 
         def show(drain: dict[str, Any]) -> None:
             progress.update(drain["done"], drain["total"])
-            for line in _list_news(drain):
+            for line in _list_status_lines(drain):
                 if line not in reported:
                     reported.add(line)
                     progress.say(line)
 
-        last = session.run(lambda client: _wait(client, node_id, timeout_s, show))
+        last = session.run(lambda client: _poll_drain(client, node_id, timeout_s, show))
     if last is None:
         click.echo(f"hivemind: the drain of {node_id} was cancelled", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
     if last["remaining"]:
-        click.echo(f"hivemind: {_count_remaining(last['remaining'])} left on {node_id}", err=True)
+        click.echo(f"hivemind: {_describe_remaining(last['remaining'])} left on {node_id}", err=True)
         for container in last["remaining"]:
             click.echo(f"  {container['id']}: {container['message']}", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
     if silent := session.run(lambda client: _wait_for_apps(client, moved, max(0.0, end_s - time.monotonic()))):
         click.echo(f"hivemind: {node_id} is empty, but not all of its apps are serving again", err=True)
         for namespace, name in silent:
             click.echo(f"  `hivemind app info {name} -n {namespace}` says why {name} does not", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
 
 
-def _count_remaining(remaining: list[dict[str, Any]]) -> str:
+def _describe_remaining(remaining: list[dict[str, Any]]) -> str:
     """Return a text such as ``2 containers and 1 volume are``."""
     counts = Counter("volume" if each.get("volume") == each["id"] else "container" for each in remaining)
     nouns = " and ".join(f"{count} {noun}{'s' * (count > 1)}" for noun, count in sorted(counts.items()))
     return f"{nouns} {'is' if len(remaining) == 1 else 'are'}"
 
 
-def _list_news(drain: dict[str, Any]) -> Iterator[str]:
+def _list_status_lines(drain: dict[str, Any]) -> Iterator[str]:
     for each in drain["remaining"]:
         if each["blocked"]:
             yield f"blocked: {each['id']}: {each['message']}"
@@ -119,7 +121,7 @@ def _list_news(drain: dict[str, Any]) -> Iterator[str]:
             yield f"{each['id']}: {each['message']}"
 
 
-async def _wait(client: Client, node_id: str, timeout_s: float, show: Any) -> dict[str, Any] | None:
+async def _poll_drain(client: Client, node_id: str, timeout_s: float, show: Any) -> dict[str, Any] | None:
     drain: dict[str, Any] | None = {"total": 0, "done": 0, "remaining": [{"id": node_id, "message": "no response yet"}]}
 
     async def look() -> bool:
@@ -133,5 +135,5 @@ async def _wait(client: Client, node_id: str, timeout_s: float, show: Any) -> di
             show(drain)
         return is_over
 
-    await look_until(look, timeout_s)
+    await poll_until(look, timeout_s)
     return drain

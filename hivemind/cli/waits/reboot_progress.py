@@ -14,48 +14,48 @@ from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError, Client, ServerUnreachable, UntrustedServer
 from hivemind.terminal.printing import show
 from hivemind.terminal.progress import Bar, show_bar
-from hivemind.terminal.remarks import Exit, explain_interrupt
+from hivemind.terminal.remarks import ExitCode, explain_interrupt
 
-Run = dict[str, Any]
+RebootRun = dict[str, Any]
 
 _PATH = "/cluster/reboot"
-_SHORTEST_PAUSE_S = 1.0
-_LONGEST_PAUSE_S = 5.0
+_MIN_POLL_INTERVAL_S = 1.0
+_MAX_POLL_INTERVAL_S = 5.0
 """The maximum poll interval. It keeps a long wait under the API's limit of 1,000 requests per hour."""
-_ANSWER_S = 40.0
-_LEAST_PATIENCE_S = 120.0
-_GOES_ON = "The reboot continues: `hivemind node reboot --status` follows it, and `--cancel` cancels it"
+_RESPONSE_TIMEOUT_S = 40.0
+_MIN_OUTAGE_TIMEOUT_S = 120.0
+_IN_PROGRESS_HINT = "The reboot continues: `hivemind node reboot --status` follows it, and `--cancel` cancels it"
 
 
-def follow_reboot(session: Session, *, until_end: bool) -> Run | None:
+def follow_reboot(session: Session, *, until_end: bool) -> RebootRun | None:
     """Return the current or most recent rolling reboot, or None if there has never been one.
 
     With `until_end`, first wait for it to finish. Raises ClientError, but while waiting tolerates an unreachable
     cluster for as long as a machine may take to reboot.
     """
-    run: Run | None = session.ask(lambda client: client.get(_PATH))["reboot"]
+    run: RebootRun | None = session.ask(lambda client: client.get(_PATH))["reboot"]
     if run is None or run["status"] != "running" or not until_end:
         return run
     link = session.link
     if link.ca is not None:
         link = Link(list(dict.fromkeys([*link.servers, *list_saved_nodes(link.ca)])), link.ca)
-    with explain_interrupt(_GOES_ON), show_bar(f"{run['node_id']}: {run['stage']}") as bar:
+    with explain_interrupt(_IN_PROGRESS_HINT), show_bar(f"{run['node_id']}: {run['stage']}") as bar:
         return replace(session, given_link=link).run(lambda client: _follow(client, run, bar))
 
 
-async def _follow(client: Client, run: Run, bar: Bar) -> Run:
-    pause_s, heard_at_s, is_silent = _SHORTEST_PAUSE_S, trio.current_time(), False
+async def _follow(client: Client, run: RebootRun, bar: Bar) -> RebootRun:
+    pause_s, heard_at_s, is_silent = _MIN_POLL_INTERVAL_S, trio.current_time(), False
     while run["status"] == "running":
         bar.update(len(run["rebooted"]), len(run["nodes"]), describe_stage(run))
         await trio.sleep(pause_s)
-        pause_s = min(_LONGEST_PAUSE_S, 1.5 * pause_s)
+        pause_s = min(_MAX_POLL_INTERVAL_S, 1.5 * pause_s)
         try:
-            now = await _read(client)
+            now = await _fetch_reboot(client)
         except (ServerUnreachable, ApiError) as error:
             is_passing = error.status == 429 or error.status >= 500 if isinstance(error, ApiError) else True
-            is_overdue = trio.current_time() - heard_at_s > max(_LEAST_PATIENCE_S, run["timeout"])
+            is_overdue = trio.current_time() - heard_at_s > max(_MIN_OUTAGE_TIMEOUT_S, run["timeout"])
             if is_overdue or not is_passing or isinstance(error, UntrustedServer):
-                bar.say(_GOES_ON)
+                bar.say(_IN_PROGRESS_HINT)
                 raise
             if not is_silent:
                 bar.say("waiting for the server to respond again")
@@ -64,32 +64,32 @@ async def _follow(client: Client, run: Run, bar: Bar) -> Run:
         heard_at_s, is_silent = trio.current_time(), False
         # A node that has just restarted may return stale state.
         if now is not None and now["id"] == run["id"] and len(now["rebooted"]) >= len(run["rebooted"]):
-            pause_s = pause_s if now["stage"] == run["stage"] else _SHORTEST_PAUSE_S
+            pause_s = pause_s if now["stage"] == run["stage"] else _MIN_POLL_INTERVAL_S
             run = now
         elif now is not None and now["started_at"] > run["started_at"]:
             raise click.ClickException("this reboot has ended, and another has started: `--status` follows that one")
     return run
 
 
-async def _read(client: Client) -> Run | None:
-    with trio.move_on_after(_ANSWER_S):
-        run: Run | None = (await client.get(_PATH))["reboot"]
+async def _fetch_reboot(client: Client) -> RebootRun | None:
+    with trio.move_on_after(_RESPONSE_TIMEOUT_S):
+        run: RebootRun | None = (await client.get(_PATH))["reboot"]
         return run
-    raise ServerUnreachable(f"no response within {_ANSWER_S:g} s")
+    raise ServerUnreachable(f"no response within {_RESPONSE_TIMEOUT_S:g} s")
 
 
-def describe_stage(run: Run) -> str:
+def describe_stage(run: RebootRun) -> str:
     return f"{run['node_id']}: {run['stage']}{run['message'] and ': '}{run['message']}"
 
 
-def report_reboot(session: Session, run: Run | None) -> None:
+def report_reboot(session: Session, run: RebootRun | None) -> None:
     """Print the status of a rolling reboot. Exit with status 1 if it failed or was cancelled."""
     if session.output != "table":
         show(session.output, {"reboot": run})
     elif run is None:
         click.echo("No node has been rebooted")
     elif run["status"] == "running":
-        click.echo(f"{describe_stage(run)}\n{_GOES_ON}")
+        click.echo(f"{describe_stage(run)}\n{_IN_PROGRESS_HINT}")
     elif run["rebooted"]:
         click.echo(f"Rebooted {', '.join(run['rebooted'])}")
     if run is not None and run["status"] in ("failed", "cancelled"):
@@ -100,4 +100,4 @@ def report_reboot(session: Session, run: Run | None) -> None:
         ordered = [*run["rebooted"], run["node_id"]] if run["stage"] == "rebooting" else run["rebooted"]
         if rest := [node_id for node_id in run["nodes"] if node_id not in ordered]:
             click.echo(f"hivemind: `hivemind node reboot {' '.join(rest)}` continues with the rest", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)

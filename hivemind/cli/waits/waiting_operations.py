@@ -18,7 +18,7 @@ _MAX_SHOWN = 5
 _POLL_S = 2.0
 
 
-async def _fetch(client: AsyncRequests, **filters: str) -> list[dict[str, Any]]:
+async def _fetch_waiting_operations(client: AsyncRequests, **filters: str) -> list[dict[str, Any]]:
     """Fetch the waiting operations. Return an empty list if permission is denied or the node is too old."""
     try:
         return list((await client.get("/operations", status="waiting", limit=1000, **filters))["operations"])
@@ -30,13 +30,17 @@ async def _fetch(client: AsyncRequests, **filters: str) -> list[dict[str, Any]]:
 
 async def fetch_waits(client: AsyncRequests, namespace: str | None = None) -> list[str]:
     """Return messages that describe the waiting operations in `namespace`, or in all namespaces by default."""
-    rows = await (_fetch(client) if namespace is None else _fetch(client, namespace=namespace))
+    rows = await (
+        _fetch_waiting_operations(client)
+        if namespace is None
+        else _fetch_waiting_operations(client, namespace=namespace)
+    )
     lines = [f"{row['namespace']}: " * (namespace is None and bool(row["namespace"])) + row["message"] for row in rows]
     more = len(lines) - _MAX_SHOWN
     return [*map(escape_controls, lines[:_MAX_SHOWN]), *[f"and {more} more operations are waiting"] * (more > 0)]
 
 
-def run_in_turn(session: Session, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
+def run_reporting_waits(session: Session, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
     """Run a slow request on the object `name`, and return its result.
 
     While the request is queued behind other operations, print what it is waiting for.
@@ -45,7 +49,7 @@ def run_in_turn(session: Session, name: str, work: Callable[[AsyncRequests], Awa
 
 
 async def report_waits(client: AsyncRequests, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
-    """Await `work` while printing what it is queued behind. This is the async form of `run_in_turn`."""
+    """Await `work` while printing what it is queued behind. This is the async form of `run_reporting_waits`."""
     import trio
 
     async def report() -> None:
@@ -53,7 +57,7 @@ async def report_waits(client: AsyncRequests, name: str, work: Callable[[AsyncRe
         while True:
             await trio.sleep(_POLL_S)
             try:
-                rows = await _fetch(client)
+                rows = await _fetch_waiting_operations(client)
             except ClientError:
                 # If the cluster is unreachable, the main request reports that.
                 continue

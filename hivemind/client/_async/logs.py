@@ -80,14 +80,14 @@ class AsyncLogMethods(AsyncOperations):
 
     async def run_logs(self, job: str, run_id: str, *, tail: int | None = None, container: str | None = None) -> str:
         """Get the logs of all containers of a job's run."""
-        return str((await self.get(_run_logs(job, run_id), tail=tail, container=container))["logs"])
+        return str((await self.get(_make_run_logs_path(job, run_id), tail=tail, container=container))["logs"])
 
     def follow_run_logs(
         self, job: str, run_id: str, *, tail: int | None = None, container: str | None = None
     ) -> AbstractAsyncContextManager[AsyncIterator[str]]:
         """Stream the log lines of all containers of a job's run, including later ones, until the run finishes."""
-        return self.lines(_run_logs(job, run_id), follow=True, tail=tail, container=container)
+        return self.lines(_make_run_logs_path(job, run_id), follow=True, tail=tail, container=container)
 
 
-def _run_logs(job: str, run_id: str) -> str:
+def _make_run_logs_path(job: str, run_id: str) -> str:
     return f"/jobs/{path_part(job)}/runs/{path_part(run_id)}/logs"

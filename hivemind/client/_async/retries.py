@@ -15,7 +15,7 @@ from hivemind.client.failover import Attempts, Failure, Servers, failure_of
 
 _PROBE_TIMEOUT_S = 2.0
 _OUTAGE_PAUSE_S = 1.0
-_QUIET_S = 2.0
+_OUTAGE_REPORT_DELAY_S = 2.0
 """Shorter outages are not reported to the user."""
 
 
@@ -191,7 +191,7 @@ class AsyncRetries:
         self._paused_s = max(self._paused_s, now_s - self._failed_at_s) + pause_s
         if self._paused_s > OUTAGE_S:
             return False
-        if self._paused_s > _QUIET_S and not self._has_reported and self._continuity is not None:
+        if self._paused_s > _OUTAGE_REPORT_DELAY_S and not self._has_reported and self._continuity is not None:
             self._has_reported = True
             self._continuity.report(remark)
         await self._client._pause(pause_s)

@@ -80,7 +80,7 @@ class AsyncTransport(AsyncRequests):
         try:
             return await self._http.request(method, url, content=content, headers=headers, timeout=timeout)
         except httpx2.TransportError as error:
-            raise _unreachable(server, error, pinned=self._ca is not None) from error
+            raise _make_unreachable_error(server, error, pinned=self._ca is not None) from error
 
     async def _pause(self, seconds: float) -> None:
         await sleep(seconds)
@@ -103,7 +103,9 @@ class AsyncTransport(AsyncRequests):
         headers = {"Content-Type": "application/octet-stream"}
         async with (
             self._stream("POST", path, params, headers, pieces) as answer,
-            aclosing(AsyncItems(answer, answer.aiter_bytes(), partial(_unreachable, self.server))) as response,
+            aclosing(
+                AsyncItems(answer, answer.aiter_bytes(), partial(_make_unreachable_error, self.server))
+            ) as response,
         ):
             yield response
 
@@ -128,7 +130,7 @@ class AsyncTransport(AsyncRequests):
         self, path: str, params: Mapping[str, Scalar], headers: Mapping[str, str]
     ) -> AsyncIterator[tuple[Mapping[str, str], AsyncPieces]]:
         has_heartbeats = path == _EVENTS or (bool(params.get("follow")) and "Accept" in headers)
-        translate = partial(_unreachable, self.server)
+        translate = partial(_make_unreachable_error, self.server)
         async with (
             self._stream("GET", path, params, headers, silence_s=SILENCE_S if has_heartbeats else None) as answer,
             aclosing(AsyncItems(answer, answer.aiter_bytes(), translate)) as pieces,
@@ -155,11 +157,11 @@ class AsyncTransport(AsyncRequests):
         headers = {**self._headers(), **headers}
         try:
             async with self._http.stream(method, url, content=content, headers=headers, timeout=timeout) as answer:
-                await _refuse_errors(answer)
+                await _raise_for_status(answer)
                 yield answer
         except httpx2.TransportError as error:
             self._servers.leave(server)
-            raise _unreachable(server, error, pinned=self._ca is not None) from error
+            raise _make_unreachable_error(server, error, pinned=self._ca is not None) from error
 
     async def events(
         self, *, types: Sequence[str] = (), resources: Sequence[str] = (), since: str | None = None
@@ -206,13 +208,13 @@ async def _close_after_failed_handshake(request: httpx2.Request) -> None:
         request.extensions["trace"] = trace
 
 
-async def _refuse_errors(answer: httpx2.Response) -> None:
+async def _raise_for_status(answer: httpx2.Response) -> None:
     if answer.status_code >= 400:
         await answer.aread()
         checked(answer)
 
 
-def _unreachable(server: str, error: httpx2.TransportError, *, pinned: bool = False) -> ServerUnreachable:
+def _make_unreachable_error(server: str, error: httpx2.TransportError, *, pinned: bool = False) -> ServerUnreachable:
     if pinned and (refusal := untrusted(server, error)) is not None:
         return refusal
     refused = isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout)

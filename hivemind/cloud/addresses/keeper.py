@@ -24,7 +24,7 @@ from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node import NodeStatus
-from consensus.queries.alerts import Problem, match_alert, resolve_alerts
+from consensus.queries.alerts import Problem, reconcile_alert, resolve_alerts
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -41,22 +41,22 @@ from runtime.supervision.workers import Workers
 log = structlog.get_logger()
 
 FIRST_PAUSE_S = 2.0
-LAST_RETRY_S = 30.0
+MAX_RETRY_PAUSE_S = 30.0
 """The maximum interval between rounds while an address is not served, or needs to move."""
-LAST_PAUSE_S = 300.0
+MAX_PAUSE_S = 300.0
 """The maximum interval between rounds otherwise.
 
 A round makes about three requests; Hetzner allows 3,600 an hour.
 """
-ARRIVES_WITHIN_S = 30.0
-_LOOK_S = 1.0
+MOVE_TIMEOUT_S = 30.0
+_POLL_INTERVAL_S = 1.0
 
 
 class _NotRecorded(Exception):
     """Raised when a proposal was not applied to the replicated state, to restart the round."""
 
 
-class _Memory:
+class _AddressHistory:
     """The current leader's in-memory history of one address: its known hosts and failed moves.
 
     See `plan.decide`.
@@ -67,7 +67,7 @@ class _Memory:
         self.failures = Counter[str]()
 
 
-class AddressKeeper:
+class AddressController:
     """Keeps each cloud floating address assigned to a node that can serve it.
 
     Args:
@@ -102,7 +102,7 @@ class AddressKeeper:
     async def check(self, row: FloatingAddress) -> None:
         """Raise CloudError unless the account owns the address, no foreign machine uses it, and a node can take it."""
         try:
-            survey = await self._survey(row, await self._open(row))
+            survey = await self._inspect_address(row, await self._open(row))
         except CloudMissing as error:
             raise CloudRefusal(f"address: {error}") from error
         if reason := plan.explain_refusal(self._fsm.state, row, survey):
@@ -114,17 +114,17 @@ class AddressKeeper:
             while True:
                 # This wait can last months, so hold only the relevant tables in memory rather than a whole State.
                 inputs = _select_inputs(self._fsm.state)
-                await self._match_rows(self._fsm.state, workers)
+                await self._update_workers(self._fsm.state, workers)
                 await self._fsm.wait_for_change(**inputs)
 
-    async def _match_rows(self, state: State, workers: Workers) -> None:
+    async def _update_workers(self, state: State, workers: Workers) -> None:
         """Run a worker for each managed address, and resolve the alerts of all other addresses."""
-        rows = list(filter(_is_kept, state.addresses.values()))
+        rows = list(filter(_is_managed, state.addresses.values()))
         workers.update(
             {
                 (row.address, row.created_at_s): (
                     f"address {row.address}",
-                    partial(self._serve, row.address, _Memory()),
+                    partial(self._serve, row.address, _AddressHistory()),
                 )
                 for row in rows
             }
@@ -134,11 +134,11 @@ class AddressKeeper:
         for command in resolve_alerts(state, [AlertKind.ADDRESS_STUCK], kept={row.address for row in rows}):
             await self._try(command)
 
-    async def _serve(self, address: str, memory: _Memory) -> None:
-        pauses = Backoff(first_s=FIRST_PAUSE_S, last_s=LAST_PAUSE_S)
+    async def _serve(self, address: str, memory: _AddressHistory) -> None:
+        pauses = Backoff(first_s=FIRST_PAUSE_S, last_s=MAX_PAUSE_S)
         had_problem = False
         while (row := self._fsm.state.addresses.get(address)) is not None:
-            seen, least_s = self._describe_nodes(row), 0.0
+            seen, least_s = self._snapshot_nodes(row), 0.0
             try:
                 decision = await self._run_round(row, memory)
             except _NotRecorded:
@@ -156,17 +156,17 @@ class AddressKeeper:
             had_problem = bool(decision.problem)
             pause_s = pauses.next_s()
             if had_problem and not (decision.is_served and self._rate_holder(address) is plan.Fitness.FIT):
-                pause_s = min(pause_s, LAST_RETRY_S)
+                pause_s = min(pause_s, MAX_RETRY_PAUSE_S)
             if await self._wait(row, seen, max(pause_s, least_s)):
                 pauses.reset()
 
-    async def _run_round(self, row: FloatingAddress, memory: _Memory) -> plan.Decision:
+    async def _run_round(self, row: FloatingAddress, memory: _AddressHistory) -> plan.Decision:
         """Inspect one address, move it if needed, and return the decision, updated with the move's result.
 
         Raises CloudError or _NotRecorded.
         """
         driver = await self._open(row)
-        survey = await self._survey(row, driver)
+        survey = await self._inspect_address(row, driver)
         # Decide for one address at a time. On AWS, if two addresses chose the same machine, the second would evict the
         # first.
         async with self._deciding:
@@ -203,7 +203,7 @@ class AddressKeeper:
             raise CloudRefusal(f"provider: there is no cloud provider {row.provider!r}")
         return await self._driver(provider)
 
-    async def _survey(self, row: FloatingAddress, driver: AddressDriver) -> plan.Survey:
+    async def _inspect_address(self, row: FloatingAddress, driver: AddressDriver) -> plan.AddressInventory:
         """Collect the nodes' reports and the provider's view of an address. Raises CloudError.
 
         The nodes are queried first, so that the provider's data is as fresh as possible.
@@ -222,7 +222,7 @@ class AddressKeeper:
                     nursery.start_soon(ask, node.id)
         address = await driver.find_address(row.address)
         hosts = await driver.list_hosts(address)
-        return plan.Survey(
+        return plan.AddressInventory(
             address=address,
             machines=match_hosts(self._fsm.state, row.provider or "", hosts, reports),
             reports=reports,
@@ -234,18 +234,18 @@ class AddressKeeper:
     async def _wait(self, row: FloatingAddress, seen: object, pause_s: float) -> bool:
         """Wait for `pause_s`, or until the nodes' state differs from `seen`. Return whether it changed."""
         with trio.move_on_after(pause_s):
-            while self._describe_nodes(row) == seen:
+            while self._snapshot_nodes(row) == seen:
                 ends_s = (plan.compute_restart_end_s(node) - self._now_s() for node in self._fsm.state.nodes.values())
                 with trio.move_on_after(min((left_s for left_s in ends_s if left_s > 0), default=math.inf)):
                     await self._changed.wait()
             return True
         return False
 
-    def _describe_nodes(self, row: FloatingAddress) -> object:
+    def _snapshot_nodes(self, row: FloatingAddress) -> object:
         """Return a snapshot of the state that affects a decision, for detecting changes."""
         state, wall_s = self._fsm.state, self._now_s()
         nodes = {
-            node.id: (node.status is NodeStatus.READY, node.boot_id, plan.rate(row, node, wall_s))
+            node.id: (node.status is NodeStatus.READY, node.boot_id, plan.rate_fitness(row, node, wall_s))
             for node in state.nodes.values()
         }
         return nodes, state.cloud_providers.get(row.provider or "")
@@ -255,7 +255,7 @@ class AddressKeeper:
         row = state.addresses.get(address)
         if row is None or row.assigned_to is None:
             return plan.Fitness.DOWN
-        return plan.rate(row, state.nodes[row.assigned_to], self._now_s())
+        return plan.rate_fitness(row, state.nodes[row.assigned_to], self._now_s())
 
     # -- proposals
 
@@ -273,24 +273,22 @@ class AddressKeeper:
         wanted = problem if decision.problem and address in self._fsm.state.addresses else None
         raised = self._fsm.state.alerts.get(AlertKind.ADDRESS_STUCK.id_of(address))
         if wanted and raised and raised.severity is not severity:
-            # `match_alert` would leave the alert critical although the outage is over.
+            # `reconcile_alert` would leave the alert critical although the outage is over.
             await self._try(ResolveAlert(raised.id))
-        for command in match_alert(self._fsm.state, AlertKind.ADDRESS_STUCK, address, wanted, self._now_s()):
+        for command in reconcile_alert(self._fsm.state, AlertKind.ADDRESS_STUCK, address, wanted, self._now_s()):
             await self._try(command)
 
 
 async def _wait_for_arrival(driver: AddressDriver, address: str, host: Host) -> None:
     """Poll until the provider shows the address assigned to `host`. Raises CloudError on timeout or failure."""
-    deadline = trio.current_time() + ARRIVES_WITHIN_S
+    deadline = trio.current_time() + MOVE_TIMEOUT_S
     while (found := await driver.find_address(address)).host_id != host.id or found.is_moving:
         if trio.current_time() >= deadline:
-            raise CloudRefusal(
-                f"the provider accepted the request, but has not completed it in {ARRIVES_WITHIN_S:.0f} s"
-            )
-        await trio.sleep(_LOOK_S)
+            raise CloudRefusal(f"the provider accepted the request, but has not completed it in {MOVE_TIMEOUT_S:.0f} s")
+        await trio.sleep(_POLL_INTERVAL_S)
 
 
-def _is_kept(row: FloatingAddress) -> bool:
+def _is_managed(row: FloatingAddress) -> bool:
     return row.provider is not None and not row.suspended
 
 

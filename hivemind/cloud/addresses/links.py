@@ -32,11 +32,11 @@ REPORT = Service("address.report", str, NodeReport, 2.0)
 
 Before it responds, the node re-adds any addresses that are missing from its interfaces.
 """
-LOOK_S = 5.0
+POLL_INTERVAL_S = 5.0
 """How often to re-add addresses that a network manager removed, as systemd-networkd does when it restarts."""
 
 
-class AddressLinks:
+class LocalAddresses:
     """Keeps the floating addresses on this node's interfaces in sync with the replicated state.
 
     The addresses stay in place while the daemon restarts.
@@ -69,7 +69,7 @@ class AddressLinks:
                 inputs = self._fsm.state.select("addresses", "nodes", "cloud_providers")
                 now = list_local_addresses(self._fsm.state, self._node_id)
                 if wanted != now or trio.current_time() >= look_at_s:
-                    wanted, look_at_s = now, trio.current_time() + LOOK_S if now else math.inf
+                    wanted, look_at_s = now, trio.current_time() + POLL_INTERVAL_S if now else math.inf
                     await self._update()
                 with trio.move_on_at(look_at_s):
                     await self._fsm.wait_for_change(**inputs)

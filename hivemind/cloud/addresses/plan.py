@@ -14,14 +14,14 @@ from msgspec import Struct
 from consensus.model.address import FloatingAddress
 from consensus.model.network import in_ranges
 from consensus.model.node import ConditionKind, Node, NodeStatus
-from consensus.queries.addresses import is_willing, list_candidates
+from consensus.queries.addresses import is_preferred_holder, list_candidates
 from consensus.store.state import State
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
 from hivemind.cloud.addresses.hosts import NodeReport
 
-RESTART_S = 10.0
+RESTART_GRACE_S = 10.0
 """How long a node keeps its addresses while its daemon restarts. After that, its machine is probably rebooting."""
-_REASONS = 3
+_MAX_REASONS = 3
 
 
 class Fitness(enum.IntEnum):
@@ -33,7 +33,7 @@ class Fitness(enum.IntEnum):
     DOWN = 3
 
 
-class Survey(Struct, frozen=True, kw_only=True):
+class AddressInventory(Struct, frozen=True, kw_only=True):
     """The provider's and the nodes' current information about one address.
 
     Attributes:
@@ -67,7 +67,7 @@ class Decision(Struct, frozen=True, kw_only=True):
 def decide(
     state: State,
     row: FloatingAddress,
-    survey: Survey,
+    survey: AddressInventory,
     wall_s: float,
     *,
     own_hosts: Collection[str] = (),
@@ -81,23 +81,23 @@ def decide(
         failures: the number of failed moves, by target node ID.
     """
     holder = _find_holder(state, row, survey, own_hosts)
-    if holder is None and (stranger := _describe_stranger(survey, own_hosts)):
+    if holder is None and (stranger := _describe_foreign_holder(survey, own_hosts)):
         return Decision(
             problem=f"it is assigned to {stranger}; unassign it at the provider, so that a node can take it"
         )
     fitness = Fitness.DOWN
     if holder is not None and not survey.reports.get(holder, NodeReport()).problem:
-        fitness = rate(row, state.nodes[holder], wall_s)
+        fitness = rate_fitness(row, state.nodes[holder], wall_s)
     is_served = fitness is not Fitness.DOWN
 
     others = [node for node in list_candidates(state, row) if node.id != holder]
-    obstacles = {node.id: _find_obstacle(state, row, survey, node) for node in others}
+    obstacles = {node.id: _find_blocker(state, row, survey, node) for node in others}
     able = [node for node in others if not obstacles[node.id]]
-    if better := [node for node in able if rate(row, node, wall_s) < fitness]:
+    if better := [node for node in able if rate_fitness(row, node, wall_s) < fitness]:
         failed = failures or {}
         # On a tie, prefer the recorded target, because a previous leader's move to it may still complete.
         target = min(
-            better, key=lambda node: (failed.get(node.id, 0), rate(row, node, wall_s), node.id != row.wanted_at)
+            better, key=lambda node: (failed.get(node.id, 0), rate_fitness(row, node, wall_s), node.id != row.wanted_at)
         )
         return Decision(holder=holder, target=target.id, is_served=is_served)
     if not is_served:
@@ -110,7 +110,7 @@ def decide(
     return Decision(holder=holder, problem=problem, is_served=True)
 
 
-def explain_refusal(state: State, row: FloatingAddress, survey: Survey) -> str:
+def explain_refusal(state: State, row: FloatingAddress, survey: AddressInventory) -> str:
     """Return why the cluster cannot adopt the address, or "" if it can."""
     network, host_id = survey.address.network, survey.address.host_id
     for other in _list_other_addresses(state, row):
@@ -121,25 +121,27 @@ def explain_refusal(state: State, row: FloatingAddress, survey: Survey) -> str:
             f"expected an unused address, but {row.address} is assigned to {_name_holder(survey)};"
             " unassign it at the provider first"
         )
-    obstacles = {node.id: _find_obstacle(state, row, survey, node) for node in list_candidates(state, row)}
+    obstacles = {node.id: _find_blocker(state, row, survey, node) for node in list_candidates(state, row)}
     return f"no node can take {row.address}: {_join_reasons(obstacles)}" if all(obstacles.values()) else ""
 
 
-def rate(row: FloatingAddress, node: Node, wall_s: float) -> Fitness:
+def rate_fitness(row: FloatingAddress, node: Node, wall_s: float) -> Fitness:
     """Return the node's fitness, based only on the replicated state. `wall_s` is the Unix time."""
     if not node.holds_tasks or wall_s >= compute_restart_end_s(node):
         return Fitness.DOWN
     if node.condition(ConditionKind.DOMAINS_CLOSED) or not row.node_selector.items() <= node.all_labels.items():
         return Fitness.IMPAIRED
-    return Fitness.FIT if is_willing(node) else Fitness.UNWILLING
+    return Fitness.FIT if is_preferred_holder(node) else Fitness.UNWILLING
 
 
 def compute_restart_end_s(node: Node) -> float:
     """Return the Unix time at which a restarting node counts as down; infinity for other nodes."""
-    return node.status_since_s + RESTART_S if node.status is NodeStatus.RESTARTING else math.inf
+    return node.status_since_s + RESTART_GRACE_S if node.status is NodeStatus.RESTARTING else math.inf
 
 
-def _find_holder(state: State, row: FloatingAddress, survey: Survey, own_hosts: Collection[str]) -> str | None:
+def _find_holder(
+    state: State, row: FloatingAddress, survey: AddressInventory, own_hosts: Collection[str]
+) -> str | None:
     host_id = survey.address.host_id
     if not host_id:
         return None
@@ -157,18 +159,18 @@ def _find_holder(state: State, row: FloatingAddress, survey: Survey, own_hosts: 
     return next(iter(likely), None)
 
 
-def _describe_stranger(survey: Survey, own_hosts: Collection[str]) -> str:
+def _describe_foreign_holder(survey: AddressInventory, own_hosts: Collection[str]) -> str:
     """Describe the machine outside the cluster that holds the address and may be using it, or return ""."""
     is_abandoned = survey.address.host_id in ("", *own_hosts) or (survey.holder and survey.holder.is_stopped)
     return "" if is_abandoned else _name_holder(survey)
 
 
-def _name_holder(survey: Survey) -> str:
+def _name_holder(survey: AddressInventory) -> str:
     host_id, name = survey.address.host_id, "" if survey.holder is None else survey.holder.name
     return f"{f'{name} ({host_id})' if name else host_id}, which is not known as a node of this cluster"
 
 
-def _find_obstacle(state: State, row: FloatingAddress, survey: Survey, node: Node) -> str:
+def _find_blocker(state: State, row: FloatingAddress, survey: AddressInventory, node: Node) -> str:
     """Return why the address cannot move to the node, or "" if it can."""
     if node.status is not NodeStatus.READY:
         return f"its status is {node.status}"
@@ -196,5 +198,5 @@ def _list_other_addresses(state: State, row: FloatingAddress) -> list[FloatingAd
 
 def _join_reasons(reasons: Mapping[str, str]) -> str:
     listed = [f"{node_id}: {reason}" for node_id, reason in reasons.items()]
-    more = [f"and {len(listed) - _REASONS} more"] if listed[_REASONS:] else []
-    return "; ".join([*listed[:_REASONS], *more]) or "no node has the labels of its selector"
+    more = [f"and {len(listed) - _MAX_REASONS} more"] if listed[_MAX_REASONS:] else []
+    return "; ".join([*listed[:_MAX_REASONS], *more]) or "no node has the labels of its selector"

@@ -18,15 +18,15 @@ from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
 from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot, pending_tasks, take_snapshot
 
-PATIENCE_S = 10.0
+SCALE_UP_DELAY_S = 10.0
 """How long a task must be unplaced before it triggers a scale-up.
 
 Within this time it may be placed anyway, for example because another task has just stopped.
 """
 
 
-class Waiting:
-    """The tasks that have been unplaced for at least `PATIENCE_S`, with a simulation of their placement.
+class UnplacedTasks:
+    """The tasks that have been unplaced for at least `SCALE_UP_DELAY_S`, with a simulation of their placement.
 
     Attributes:
         left: the names of the containers that fit on no existing or expected node.
@@ -35,9 +35,9 @@ class Waiting:
     def __init__(self, state: State, soon_there: Iterable[Node], now_s: float) -> None:
         self._state = state
         waiting = [
-            (task, replace(wish, demand=wish.demand.hopeful()))
+            (task, replace(wish, demand=wish.demand.assume_unchecked_paths()))
             for task, wish in pending_tasks(state)
-            if task.lacks_place and not task.bound_to and now_s - task.created_at_s >= PATIENCE_S
+            if task.is_unschedulable and not task.bound_to and now_s - task.created_at_s >= SCALE_UP_DELAY_S
         ]
         self._names = {task.id: task.name for task, _ in waiting}
         self._tasks: list[PendingTask] = [wish for _, wish in waiting]
@@ -45,34 +45,34 @@ class Waiting:
         self.left: list[str] = []
         if waiting:
             snapshot = take_snapshot(state, self._tasks, NodeMetrics(), ReservedCache())
-            self._snapshot = replace(snapshot, nodes=tuple(map(_present, snapshot.nodes)))
-            self.count_on(soon_there)
+            self._snapshot = replace(snapshot, nodes=tuple(map(_assume_ready, snapshot.nodes)))
+            self.add_expected_nodes(soon_there)
 
-    def count_on(self, nodes: Iterable[Node]) -> None:
+    def add_expected_nodes(self, nodes: Iterable[Node]) -> None:
         """Add nodes that are about to join to the simulation, and update `left`."""
         if self._tasks:
-            self._snapshot = self._with(list(nodes))
+            self._snapshot = self._make_snapshot_with(list(nodes))
             self.left = self._unplaced(self._snapshot)
 
-    def helped_by(self, nodes: Sequence[Node]) -> tuple[int, int]:
+    def estimate_benefit(self, nodes: Sequence[Node]) -> tuple[int, int]:
         """Return how many more tasks would fit on the identical `nodes`, and the fewest nodes needed for that."""
         most = min(len(nodes), len(self.left))
-        if not most or not (helped := len(self.left) - self._lacking(nodes[:most])):
+        if not most or not (helped := len(self.left) - self._count_unplaced_with(nodes[:most])):
             return 0, 0
         low, high = 1, most
         while low < high:
             middle = (low + high) // 2
-            if len(self.left) - self._lacking(nodes[:middle]) >= helped:
+            if len(self.left) - self._count_unplaced_with(nodes[:middle]) >= helped:
                 high = middle
             else:
                 low = middle + 1
         return helped, low
 
-    def _lacking(self, nodes: Sequence[Node]) -> int:
-        return len(self._unplaced(self._with(nodes)))
+    def _count_unplaced_with(self, nodes: Sequence[Node]) -> int:
+        return len(self._unplaced(self._make_snapshot_with(nodes)))
 
-    def _with(self, nodes: Sequence[Node]) -> Snapshot:
-        reserved = {node.id: self._of_global_apps(node) for node in nodes}
+    def _make_snapshot_with(self, nodes: Sequence[Node]) -> Snapshot:
+        reserved = {node.id: self._reserve_for_global_apps(node) for node in nodes}
         return replace(
             self._snapshot,
             nodes=(*self._snapshot.nodes, *nodes),
@@ -82,7 +82,7 @@ class Waiting:
     def _unplaced(self, snapshot: Snapshot) -> list[str]:
         return [self._names[each.task_id] for each in place(snapshot, self._tasks) if each.node_id is None]
 
-    def _of_global_apps(self, node: Node) -> Reserved:
+    def _reserve_for_global_apps(self, node: Node) -> Reserved:
         """Return the resources that global apps, which run on every node, will reserve on `node`."""
         apps = [self._state.apps[name] for name in self._state.find(lookups.APPS_BY_TRAIT, "global")]
         needs = [app.spec.all_resources for app in apps if global_apps.accepts(self._state, app, node)]
@@ -92,7 +92,7 @@ class Waiting:
         )
 
 
-def _present(node: Node) -> Node:
+def _assume_ready(node: Node) -> Node:
     """Treat a joining or restarting node as ready, since it soon will be."""
     passing = node.status in (NodeStatus.JOINING, NodeStatus.RESTARTING)
     return replace(node, status=NodeStatus.READY) if passing else node

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from api.interfaces.cloud_instance import CloudError, InstanceType, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
-from consensus.queries.machine_order import UnreachableCluster, make_machine_order
+from consensus.queries.machine_order import UnreachableCluster, make_machine_request
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from hivemind.cloud.pools.plan import Known, Memory, Plan, make_plan
+from hivemind.cloud.pools.plan import Plan, PlannerInputs, PlannerMemory, make_plan
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
@@ -26,17 +26,17 @@ from runtime.supervision.containment import leave_out_failing
 
 log = structlog.get_logger()
 
-LOOK_S = 10.0
-TYPES_S = 3600.0
+POLL_INTERVAL_S = 10.0
+TYPES_TTL_S = 3600.0
 """How long a provider's instance types and prices are cached."""
 RETRY_TYPES_S = 60.0
-FIRST_PRICES_S = 20.0
+FIRST_PRICE_RETRY_S = 20.0
 """The initial delay before refetching instance types that came without prices, which may still be loading."""
-THREAD_FROM_SIZE = 100
+MIN_SIZE_FOR_THREAD = 100
 """The combined number of nodes and tasks at which planning moves to a worker thread."""
 
 
-class NodePools:
+class NodePoolController:
     """Adds machines to node pools and removes them, while this node is the leader.
 
     Args:
@@ -73,34 +73,34 @@ class NodePools:
         await while_leading(self._raft, self._lead)
 
     async def _lead(self, _term: int) -> None:
-        memory, offers = Memory(), _Offers(self._types)
+        memory, offers = PlannerMemory(), _InstanceTypeCache(self._types)
         while True:
             pools = self._fsm.state.node_pools
             await offers.refresh(self._fsm.state)
-            known = Known(
+            known = PlannerInputs(
                 types=offers.types, troubles=offers.troubles, voters=self._raft.voters, cpu_use=self._cpu_use()
             )
             plan = await self._plan(known, memory)
             memory = plan.memory
-            await self._carry_out(plan)
+            await self._execute(plan)
             # With no pools there is nothing to check, so wait without a timeout.
-            with trio.move_on_after(LOOK_S if pools else float("inf")):
+            with trio.move_on_after(POLL_INTERVAL_S if pools else float("inf")):
                 await self._fsm.wait_for_change(node_pools=pools)
 
-    async def _plan(self, known: Known, memory: Memory) -> Plan:
+    async def _plan(self, known: PlannerInputs, memory: PlannerMemory) -> Plan:
         state, now_s = self._fsm.state, self._now_s()
 
         def plan_for(pools: Sequence[str]) -> Plan:
             chosen = Map({name: state.node_pools[name] for name in pools})
             return make_plan(replace(state, node_pools=chosen), known, memory, now_s)
 
-        if len(state.nodes) + len(state.tasks) < THREAD_FROM_SIZE or not state.node_pools:
+        if len(state.nodes) + len(state.tasks) < MIN_SIZE_FOR_THREAD or not state.node_pools:
             return leave_out_failing("node pool", state.node_pools, plan_for)
         return await trio.to_thread.run_sync(
             leave_out_failing, "node pool", state.node_pools, plan_for, abandon_on_cancel=True
         )
 
-    async def _carry_out(self, plan: Plan) -> None:
+    async def _execute(self, plan: Plan) -> None:
         for command in plan.commands:
             await self._try(command)
         now_s = self._now_s()
@@ -111,7 +111,7 @@ class NodePools:
                 if pool is None:
                     break
                 try:
-                    order = make_machine_order(
+                    order = make_machine_request(
                         state,
                         f"{name}-{operation[:8]}",
                         pool.machine_spec,
@@ -128,8 +128,8 @@ class NodePools:
                 await self._try(order)
 
 
-class _Offers:
-    """A cache of the instance types of providers that have node pools, refreshed every `TYPES_S`."""
+class _InstanceTypeCache:
+    """A cache of the instance types of providers that have node pools, refreshed every `TYPES_TTL_S`."""
 
     def __init__(self, ask: Callable[[CloudProvider], Awaitable[OfferedTypes]]) -> None:
         self._ask = ask
@@ -153,9 +153,11 @@ class _Offers:
                 offered = await self._ask(provider)
                 self._of[name] = provider, offered.types
                 self.troubles.pop(name, None)
-                pause_s = TYPES_S
+                pause_s = TYPES_TTL_S
                 if offered.price_problem:
-                    pauses = self._price_pauses.setdefault(name, Backoff(first_s=FIRST_PRICES_S, last_s=TYPES_S))
+                    pauses = self._price_pauses.setdefault(
+                        name, Backoff(first_s=FIRST_PRICE_RETRY_S, last_s=TYPES_TTL_S)
+                    )
                     pause_s = pauses.next_s()
                 else:
                     self._price_pauses.pop(name, None)

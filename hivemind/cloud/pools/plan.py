@@ -14,27 +14,33 @@ from consensus.commands import AnyCommand, DeleteCloudMachine, ReportNodePool
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.node import Node, NodeStatus
-from consensus.model.node_pool import HOURS_A_MONTH, NodePool, NodePoolReport
-from consensus.queries.alerts import Problem, match_alerts
+from consensus.model.node_pool import HOURS_PER_MONTH, NodePool, NodePoolReport
+from consensus.queries.alerts import Problem, reconcile_alerts
 from consensus.queries.machine_order import UnreachableCluster, list_reachable_nodes
 from consensus.store.state import State
 from hivemind.cloud.pools import sizes, trials
-from hivemind.cloud.pools.growth import Waiting
+from hivemind.cloud.pools.growth import UnplacedTasks
 from hivemind.cloud.pools.sizes import Types
-from hivemind.cloud.pools.spare import Remainder, data_on, is_working, keeps_majority, why_kept
+from hivemind.cloud.pools.spare import (
+    ScaleDownSimulation,
+    describe_data_at_risk,
+    explain_why_kept,
+    has_running_jobs,
+    keeps_majority,
+)
 from hivemind.orchestrator import mass_loss
 
-_SHARE_AT_ONCE = 5
+_NODES_PER_CONCURRENT_REMOVAL = 5
 """At most one in this many ready nodes is removed at a time."""
-_MOST_SPARE = 20
-_MOST_TRIED = 40
+_MAX_SPARE_MACHINES = 20
+_MAX_REMOVAL_CANDIDATES = 40
 """The maximum number of machines to test for removal per plan, emptiest first.
 
 Each test takes a few milliseconds in a large cluster.
 """
 
 
-class Known(Struct, frozen=True, kw_only=True):
+class PlannerInputs(Struct, frozen=True, kw_only=True):
     """The planner's inputs that are not in the replicated state.
 
     Attributes:
@@ -50,7 +56,7 @@ class Known(Struct, frozen=True, kw_only=True):
     cpu_use: Mapping[str, float] = {}
 
 
-class Memory(Struct, frozen=True, kw_only=True):
+class PlannerMemory(Struct, frozen=True, kw_only=True):
     """Timestamps that the leader carries from one plan to the next. A new leader starts without them.
 
     Both fields map machine names to Unix times.
@@ -69,18 +75,18 @@ class Plan(Struct, frozen=True, kw_only=True):
 
     creations: Mapping[str, int] = {}
     commands: list[AnyCommand] = []
-    memory: Memory = Memory()
+    memory: PlannerMemory = PlannerMemory()
 
 
-def make_plan(state: State, known: Known, memory: Memory, now_s: float) -> Plan:
+def make_plan(state: State, known: PlannerInputs, memory: PlannerMemory, now_s: float) -> Plan:
     """Plan the next changes to all node pools. `now_s` is the Unix time."""
     if mass_loss.pauses_rescheduling(state):
         # Many nodes are lost at once. They will probably return, and the data about the others may be wrong.
         return Plan()
-    pools = [_Pool(state, known, pool, now_s) for _, pool in sorted(state.node_pools.items())]
+    pools = [_PoolPlanner(state, known, pool, now_s) for _, pool in sorted(state.node_pools.items())]
     pools.sort(key=lambda pool: (pool.price or math.inf, pool.row.name))
     gone = _replace_lost(state, pools, memory, now_s)
-    waiting = Waiting(state, sizes.expected(state, known.types), now_s) if pools else None
+    waiting = UnplacedTasks(state, sizes.list_expected_nodes(state, known.types), now_s) if pools else None
     for pool in pools:
         assert waiting is not None
         if not pool.has_lost:
@@ -94,11 +100,11 @@ def make_plan(state: State, known: Known, memory: Memory, now_s: float) -> Plan:
     return Plan(
         creations={pool.row.name: pool.creates for pool in pools if pool.creates},
         commands=[*commands, *(report for pool in pools if (report := pool.news()) is not None)],
-        memory=Memory(spare_since=spare, gone_since=gone),
+        memory=PlannerMemory(spare_since=spare, gone_since=gone),
     )
 
 
-class _Pool:
+class _PoolPlanner:
     """The working state of one pool during planning.
 
     Attributes:
@@ -110,7 +116,7 @@ class _Pool:
         doings: messages that describe what the pool is doing.
     """
 
-    def __init__(self, state: State, known: Known, row: NodePool, now_s: float) -> None:
+    def __init__(self, state: State, known: PlannerInputs, row: NodePool, now_s: float) -> None:
         self._state = state
         self._known = known
         self._now_s = now_s
@@ -119,7 +125,7 @@ class _Pool:
         self.present = [each for each in self.machines if each.counts]
         self.count = len(self.present)
         self.joining = sum(not each.node_id for each in self.present)
-        self._trials = trials.judge(state, self.machines, now_s)
+        self._trials = trials.evaluate_failures(state, self.machines, now_s)
         self._offer = known.types.get((row.provider, row.instance_type))
         self._reported = state.pool_reports.get(row.name)
         if self._reported is not None and self._reported.instance_type != row.instance_type:
@@ -160,23 +166,23 @@ class _Pool:
 
     # -- scale-up
 
-    def grow(self, waiting: Waiting) -> None:
+    def grow(self, waiting: UnplacedTasks) -> None:
         """Plan new machines to reach the pool's `min`, and then more for the tasks that still do not fit."""
         pending = [each for each in self.present if each.phase is MachinePhase.PENDING and each.message]
         self.reasons += [f"machine {each.name} is not created yet: {each.message}" for each in pending]
-        most, bound = self._bound()
+        most, bound = self._compute_max_machines()
         room = max(0, most - self.count)
         missing = max(0, self.row.min - self.count)
         least = min(missing, room)
-        obstacle = self._obstacle()
+        obstacle = self._find_blocker()
         if not obstacle:
-            waiting.count_on(self._further(0, least))
-        helped, more = waiting.helped_by(self._further(least, max(1, room - least)))
+            waiting.add_expected_nodes(self._simulate_new_nodes(0, least))
+        helped, more = waiting.estimate_benefit(self._simulate_new_nodes(least, max(1, room - least)))
         self.lacks = helped > 0
-        lacking = f"{_containers(helped)} a place that a machine would give" if helped else ""
+        lacking = f"{_format_containers_lacking(helped)} a place that a machine would give" if helped else ""
         if not missing and not helped:
-            if waiting.left and not self._further(0, 1):
-                self.reasons.append(f"the size of {self.row.instance_type} is unknown{self._trouble()}")
+            if waiting.left and not self._simulate_new_nodes(0, 1):
+                self.reasons.append(f"the size of {self.row.instance_type} is unknown{self._explain_missing_offer()}")
             elif self._trials.message:
                 self.doings.append(self._trials.message)
             return
@@ -189,27 +195,32 @@ class _Pool:
         if self._trials.message:
             self.reasons.append(self._failures)
         if self.creates:
-            waiting.count_on(self._further(least, self.creates - least))
-            self.doings.append(f"creates {_machines(self.creates)}: " + (lacking or f"min is {self.row.min}"))
+            waiting.add_expected_nodes(self._simulate_new_nodes(least, self.creates - least))
+            self.doings.append(
+                f"creates {_format_machine_count(self.creates)}: " + (lacking or f"min is {self.row.min}")
+            )
         elif missing > room or (helped and not room):
             self.reasons.append(f"{lacking or f'min is {self.row.min}'}, but {bound}")
 
-    def _further(self, first: int, count: int) -> list[Node]:
-        return sizes.further(self._state, self.row, self._known.types, first, max(0, count))
+    def _simulate_new_nodes(self, first: int, count: int) -> list[Node]:
+        return sizes.simulate_new_nodes(self._state, self.row, self._known.types, first, max(0, count))
 
-    def _bound(self) -> tuple[int, str]:
+    def _compute_max_machines(self) -> tuple[int, str]:
         """Return the pool's maximum number of machines, and a description of the limit that applies."""
         row = self.row
         if row.monthly_cost_limit is not None and self.price:
-            affordable = int(min(row.max, row.monthly_cost_limit / (self.price * HOURS_A_MONTH) + 1e-9))
+            affordable = int(min(row.max, row.monthly_cost_limit / (self.price * HOURS_PER_MONTH) + 1e-9))
             if affordable < row.max:
-                return affordable, f"monthly_cost_limit ({row.monthly_cost_limit:g}) allows {_machines(affordable)}"
+                return (
+                    affordable,
+                    f"monthly_cost_limit ({row.monthly_cost_limit:g}) allows {_format_machine_count(affordable)}",
+                )
         return row.max, f"max is {row.max}"
 
-    def _obstacle(self) -> str:
+    def _find_blocker(self) -> str:
         """Return why no machine can be created now, or "" if one can."""
         if self.row.monthly_cost_limit is not None and self.price is None:
-            return f"the price of {self.row.instance_type} is unknown{self._trouble()}"
+            return f"the price of {self.row.instance_type} is unknown{self._explain_missing_offer()}"
         try:
             list_reachable_nodes(self._state)
         except UnreachableCluster as error:
@@ -220,7 +231,7 @@ class _Pool:
     def _failures(self) -> str:
         return f"{self._trials.message}; {self._trials.then}"
 
-    def _trouble(self) -> str:
+    def _explain_missing_offer(self) -> str:
         provider = self.row.provider
         if trouble := self._known.troubles.get(provider):
             return f": {trouble}"
@@ -231,7 +242,7 @@ class _Pool:
     def news(self) -> ReportNodePool | None:
         """Return a command that records the pool's status, or None if the status is unchanged."""
         row = self.row
-        facts = sizes.facts_of(self._state, row.provider, row.instance_type, {})
+        facts = sizes.estimate_facts(self._state, row.provider, row.instance_type, {})
         new = NodePoolReport(
             name=row.name,
             message="; ".join((*self.doings, *self.reasons)),
@@ -244,21 +255,21 @@ class _Pool:
         return None if new == self._state.pool_reports.get(row.name) else ReportNodePool(new)
 
 
-def _machines(count: int) -> str:
+def _format_machine_count(count: int) -> str:
     return f"{count} machine{'' if count == 1 else 's'}"
 
 
-def _containers(count: int) -> str:
+def _format_containers_lacking(count: int) -> str:
     return "1 container lacks" if count == 1 else f"{count} containers lack"
 
 
 # -- lost machines
 
 
-def _replace_lost(state: State, pools: list[_Pool], memory: Memory, now_s: float) -> dict[str, float]:
+def _replace_lost(state: State, pools: list[_PoolPlanner], memory: PlannerMemory, now_s: float) -> dict[str, float]:
     """Plan the deletion of machines whose nodes are permanently lost. Scale-up replaces them as needed.
 
-    Returns the new `Memory.gone_since`, for the machines whose nodes are no longer cluster members.
+    Returns the new `PlannerMemory.gone_since`, for the machines whose nodes are no longer cluster members.
     """
     gone: dict[str, float] = {}
     for pool in pools:
@@ -266,17 +277,17 @@ def _replace_lost(state: State, pools: list[_Pool], memory: Memory, now_s: float
             node = state.nodes.get(machine.node_id)
             if node is None:
                 since_s = gone[machine.name] = memory.gone_since.get(machine.name, now_s)
-                if now_s - since_s < trials.JOINED_S:
+                if now_s - since_s < trials.JOIN_CONFIRMATION_S:
                     continue
-                if data := data_on(state, machine.node_id):
+                if data := describe_data_at_risk(state, machine.node_id):
                     pool.reasons.append(f"machine {machine.name} has left, and is not replaced, because {data}")
                 else:
                     pool.delete(machine, "its node has left the cluster")
             elif node.status in (NodeStatus.LOST, NodeStatus.JOINING) and not node.maintenance:
-                if now_s - node.status_since_s < trials.GIVE_UP_S:
+                if now_s - node.status_since_s < trials.LOST_NODE_TIMEOUT_S:
                     continue
-                minutes = round(trials.GIVE_UP_S / 60)
-                if data := data_on(state, node.id):
+                minutes = round(trials.LOST_NODE_TIMEOUT_S / 60)
+                if data := describe_data_at_risk(state, node.id):
                     pool.reasons.append(f"machine {machine.name} is lost, and not replaced, because {data}")
                 else:
                     reason = f"its node was {node.status} for {minutes} min"
@@ -287,28 +298,32 @@ def _replace_lost(state: State, pools: list[_Pool], memory: Memory, now_s: float
 # -- scale-down
 
 
-def _shrink(state: State, known: Known, pools: list[_Pool], memory: Memory, now_s: float) -> dict[str, float]:
+def _shrink(
+    state: State, known: PlannerInputs, pools: list[_PoolPlanner], memory: PlannerMemory, now_s: float
+) -> dict[str, float]:
     """Plan the deletion of machines that have been unneeded for `remove_after`.
 
-    Return the new `Memory.spare_since`.
+    Return the new `PlannerMemory.spare_since`.
     """
-    rest = Remainder(state, known.cpu_use, now_s)
+    rest = ScaleDownSimulation(state, known.cpu_use, now_s)
     if rest.is_full:
         return {}
     spare: dict[str, float] = {}
     under_way = len(rest.leaving)
-    most = max(1, sum(node.status is NodeStatus.READY for node in state.nodes.values()) // _SHARE_AT_ONCE)
+    most = max(
+        1, sum(node.status is NodeStatus.READY for node in state.nodes.values()) // _NODES_PER_CONCURRENT_REMOVAL
+    )
     surplus = {pool.row.name: pool.surplus for pool in pools}
     tried = 0
-    for pool, machine, node in _candidates(state, pools, memory):
-        if len(spare) >= _MOST_SPARE or tried >= _MOST_TRIED:
+    for pool, machine, node in _list_removal_candidates(state, pools, memory):
+        if len(spare) >= _MAX_SPARE_MACHINES or tried >= _MAX_REMOVAL_CANDIDATES:
             break
         if not surplus[pool.row.name]:
             continue
         tried += 1
-        if kept := why_kept(state, node, rest.leaving):
+        if kept := explain_why_kept(state, node, rest.leaving):
             pool.doings.append(f"keeps {machine.name}: {kept}")
-        elif is_working(state, node.id):
+        elif has_running_jobs(state, node.id):
             continue
         elif keeps_majority(state, known.voters, {*rest.leaving, node.id}) and rest.try_remove_node(node.id):
             surplus[pool.row.name] -= 1
@@ -320,7 +335,9 @@ def _shrink(state: State, known: Known, pools: list[_Pool], memory: Memory, now_
     return spare
 
 
-def _candidates(state: State, pools: list[_Pool], memory: Memory) -> Iterator[tuple[_Pool, CloudMachine, Node]]:
+def _list_removal_candidates(
+    state: State, pools: list[_PoolPlanner], memory: PlannerMemory
+) -> Iterator[tuple[_PoolPlanner, CloudMachine, Node]]:
     """Return the ready machines in order of removal: longest unneeded, then most expensive, then emptiest.
 
     The order must be stable across plans, or no machine would stay unneeded for long enough.
@@ -339,4 +356,4 @@ def _candidates(state: State, pools: list[_Pool], memory: Memory) -> Iterator[tu
 
 def _alerts(state: State, problems: Mapping[str, Problem], now_s: float) -> Iterator[AnyCommand]:
     kind = AlertKind.NODE_POOL
-    return match_alerts(state, [kind], {(kind, name): problem for name, problem in problems.items()}, now_s)
+    return reconcile_alerts(state, [kind], {(kind, name): problem for name, problem in problems.items()}, now_s)

@@ -19,7 +19,7 @@ from consensus.store.state import State
 Types = Mapping[tuple[str, str], InstanceType]
 """Maps (provider name, instance type name) to the instance type."""
 _KERNEL_BYTES = 64 << 20
-_USABLE = 0.95
+_USABLE_MEMORY_FRACTION = 0.95
 """The fraction of a machine's nominal memory that counts as usable.
 
 Firmware and the kernel take 3 to 7 % at the five providers. Without this margin, a task that fits only nominally would
@@ -27,7 +27,7 @@ make the pool create useless machines.
 """
 
 
-def facts_of(state: State, provider: str, instance_type: str, types: Types) -> NodeFacts | None:
+def estimate_facts(state: State, provider: str, instance_type: str, types: Types) -> NodeFacts | None:
     """Estimate the node facts, such as CPU and memory, of an instance type. Return None if they are unknown.
 
     The sources, in order: an existing node of this type, a pool's record of an earlier node, and the provider's data.
@@ -36,7 +36,7 @@ def facts_of(state: State, provider: str, instance_type: str, types: Types) -> N
         if (machine.spec.provider, machine.spec.instance_type) == (provider, instance_type):
             node = state.nodes.get(machine.node_id)
             if node is not None and node.facts.cpu_cores:
-                return plain(node.facts)
+                return strip_node_specific_facts(node.facts)
     for name, report in sorted(state.pool_reports.items()):
         pool = state.node_pools.get(name)
         if report.facts and pool and (pool.provider, report.instance_type) == (provider, instance_type):
@@ -50,13 +50,13 @@ def facts_of(state: State, provider: str, instance_type: str, types: Types) -> N
         peer_port=0,
         architecture=offered.architecture,
         cpu_cores=offered.cpu_cores,
-        memory_bytes=max(0, int(offered.memory_bytes * _USABLE) - _KERNEL_BYTES),
+        memory_bytes=max(0, int(offered.memory_bytes * _USABLE_MEMORY_FRACTION) - _KERNEL_BYTES),
         disk_bytes=offered.disk_bytes,
         overlay=next((node.facts.overlay for _, node in sorted(state.nodes.items())), OverlayMode.OFF),
     )
 
 
-def plain(facts: NodeFacts) -> NodeFacts:
+def strip_node_specific_facts(facts: NodeFacts) -> NodeFacts:
     """Return `facts` without the node-specific fields, leaving what all machines of a type share."""
     return replace(
         facts,
@@ -74,7 +74,7 @@ def plain(facts: NodeFacts) -> NodeFacts:
 
 def new_node(state: State, machine: CloudMachine, types: Types) -> Node | None:
     """Return a simulated node for `machine`, or None if its capacity is unknown."""
-    facts = facts_of(state, machine.spec.provider, machine.spec.instance_type, types)
+    facts = estimate_facts(state, machine.spec.provider, machine.spec.instance_type, types)
     if facts is None:
         return None
     return Node(
@@ -89,7 +89,7 @@ def new_node(state: State, machine: CloudMachine, types: Types) -> Node | None:
     )
 
 
-def expected(state: State, types: Types) -> Iterator[Node]:
+def list_expected_nodes(state: State, types: Types) -> Iterator[Node]:
     """Yield simulated nodes for the machines that have not joined yet."""
     for _, machine in sorted(state.cloud_machines.items()):
         if machine.counts and machine.joining is not None and not machine.node_id:
@@ -98,7 +98,7 @@ def expected(state: State, types: Types) -> Iterator[Node]:
                 yield node
 
 
-def further(state: State, pool: NodePool, types: Types, first: int, count: int) -> list[Node]:
+def simulate_new_nodes(state: State, pool: NodePool, types: Types, first: int, count: int) -> list[Node]:
     """Return simulated nodes for `count` additional machines of `pool`, numbered from `first`.
 
     The list is empty if their capacity is unknown.

@@ -24,32 +24,34 @@ from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
 from hivemind.orchestrator.scheduler.snapshot import pending_tasks, take_snapshot
-from hivemind.orchestrator.volumes.groups import Layout
+from hivemind.orchestrator.volumes.groups import MountLayout
 from hivemind.orchestrator.volumes.handovers import explain_unavailable, list_free_hosts, list_targets
 from runtime.registry.collection import sole_copies
 
-MOST_CPU = 0.8
+MAX_CPU_UTILISATION = 0.8
 """The maximum CPU utilisation that the remaining nodes may have after a removal, based on current usage.
 
 This check is needed because containers that reserve no CPU fit anywhere.
 """
 
 
-def data_on(state: State, node_id: str, leaving: Collection[str] = (), moving: Collection[str] = ()) -> str:
+def describe_data_at_risk(
+    state: State, node_id: str, leaving: Collection[str] = (), moving: Collection[str] = ()
+) -> str:
     """Describe the data that would be lost with a node's disk, or return "" if there is none.
 
     This also works for a node that has left. `leaving` lists the IDs of nodes that are removed before it. `moving`
     lists the volumes that its drain moves elsewhere.
     """
-    if volumes := volumes_on(state, node_id, moving):
+    if volumes := describe_volumes_at_risk(state, node_id, moving):
         return volumes
     return next((f"it has the only copy of image {row.name}" for row, _ in sole_copies(state, node_id, leaving)), "")
 
 
-def volumes_on(state: State, node_id: str, moving: Collection[str] = ()) -> str:
+def describe_volumes_at_risk(state: State, node_id: str, moving: Collection[str] = ()) -> str:
     """Describe the volume data that would be lost with a node's disk, or return "" if there is none.
 
-    Unlike `data_on`, this ignores images, which a node hands over to other nodes when it leaves.
+    Unlike `describe_data_at_risk`, this ignores images, which a node hands over to other nodes when it leaves.
     """
     bound = {name for name, each in state.volumes.items() if each.is_bound and each.node_id == node_id}
     # The volume of a global app has data on each node.
@@ -64,7 +66,7 @@ def volumes_on(state: State, node_id: str, moving: Collection[str] = ()) -> str:
     return f"it has kept copy {', '.join(kept[:3])}" if kept else ""
 
 
-def why_kept(state: State, node: Node, leaving: Collection[str]) -> str:
+def explain_why_kept(state: State, node: Node, leaving: Collection[str]) -> str:
     """Return why a node must not be removed, such as maintenance or data loss, or "" if it may be.
 
     `leaving` lists the IDs of nodes that are removed before it.
@@ -75,7 +77,7 @@ def why_kept(state: State, node: Node, leaving: Collection[str]) -> str:
     moving = [
         name for group in groups if group.writer == node.id and follows_drain(state, group) for name in group.keys
     ]
-    if data := data_on(state, node.id, leaving, moving):
+    if data := describe_data_at_risk(state, node.id, leaving, moving):
         return data
     return next(filter(None, (_explain_need(state, group, leaving) for group in groups)), "")
 
@@ -91,12 +93,12 @@ def _explain_need(state: State, group: VolumeGroup, leaving: Collection[str]) ->
     is_complete = all(mirror.current for mirror in group.mirrors) and all(_is_ready(state, each) for each in members)
     if not is_complete or group.handover or group.failover or any(each in leaving for each in members):
         return f"the replicas of volume {name} are incomplete, or are being moved"
-    if all(node.id in leaving for node in list_free_hosts(state, group, Layout(state).make_hosts(group.volumes))):
+    if all(node.id in leaving for node in list_free_hosts(state, group, MountLayout(state).make_hosts(group.volumes))):
         return f"no other node can take its replica of volume {name}"
     return ""
 
 
-def is_working(state: State, node_id: str) -> bool:
+def has_running_jobs(state: State, node_id: str) -> bool:
     """Return whether the node is running a job or a pipeline, which would have to start over."""
     return any(task.run and not task.is_ended_attempt for task in state.list_node_tasks(node_id)) or any(
         run.node_id == node_id and not run.status.ended for run in state.pipeline_runs.values()
@@ -119,7 +121,7 @@ def keeps_majority(state: State, voters: Collection[str], leaving: Collection[st
     return 2 * len(stay) > len(voters)
 
 
-class Remainder:
+class ScaleDownSimulation:
     """A simulation of the cluster after some nodes are removed and their tasks are rescheduled.
 
     `cpu_use` is each node's CPU utilisation as a fraction, by node ID.
@@ -139,12 +141,12 @@ class Remainder:
         draft = Draft(
             self._state, index=0, time_s=self._now_s, command_id=CommandId("node pools", len(self.leaving) + 1)
         )
-        if _is_held(draft, node_id) or not _move_groups(draft, node_id):
+        if _is_drain_blocked(draft, node_id) or not _move_groups(draft, node_id):
             return False
         waiting = frozenset(self._state.unplaced_task_ids)
         apply_command(draft, RemoveNode(node_id=node_id, force=True))
         ready = [node for node in draft.state.nodes.values() if node.status is NodeStatus.READY]
-        if not ready or self._used_cores > MOST_CPU * sum(node.facts.cpu_cores for node in ready):
+        if not ready or self._used_cores > MAX_CPU_UTILISATION * sum(node.facts.cpu_cores for node in ready):
             return False
         moved = [wish for task, wish in pending_tasks(draft.state) if task.id not in waiting]
         if moved:
@@ -157,7 +159,7 @@ class Remainder:
         return True
 
 
-def _is_held(draft: Draft, node_id: str) -> bool:
+def _is_drain_blocked(draft: Draft, node_id: str) -> bool:
     """Return whether an app's `min_available` would keep a task from being drained off the node."""
     apply_command(draft, SetMaintenance(node_id=node_id, enable=True, drain=True))
     state = draft.state
@@ -179,7 +181,7 @@ def _move_groups(draft: Draft, node_id: str) -> bool:
     """
     for group in _list_groups(draft.state, node_id):
         state = draft.state
-        hosts, writer = Layout(state).make_hosts(group.volumes), group.writer
+        hosts, writer = MountLayout(state).make_hosts(group.volumes), group.writer
         if writer == node_id:
             targets = list_targets(state, group, hosts)
             if not targets or explain_unavailable(state, group):

@@ -14,22 +14,22 @@ from consensus.model.node import NodeStatus
 from consensus.store.state import State
 
 FIRST_PAUSE_S = 60.0
-LAST_PAUSE_S = 3600.0
-MOST_TRIES = 5
+MAX_PAUSE_S = 3600.0
+MAX_ATTEMPTS = 5
 """The maximum number of attempts that create machines which then fail.
 
 Rejected requests are free and do not count.
 """
-JOINED_S = 60.0
+JOIN_CONFIRMATION_S = 60.0
 """How long a new node must be ready to prove that the pool's machines can join."""
-GIVE_UP_S = 600.0
+LOST_NODE_TIMEOUT_S = 600.0
 """How long a node may be lost before its machine is replaced.
 
 It is also how long a new node must be ready to prove that the pool's machines stay up.
 """
 
 
-class Trials(Struct, frozen=True, kw_only=True):
+class PoolBackoff(Struct, frozen=True, kw_only=True):
     """A pool's backoff state, derived from its recent attempts to create machines.
 
     Attributes:
@@ -48,27 +48,27 @@ class Trials(Struct, frozen=True, kw_only=True):
     overcome: tuple[str, ...] = ()
 
 
-def judge(state: State, machines: list[CloudMachine], now_s: float) -> Trials:
+def evaluate_failures(state: State, machines: list[CloudMachine], now_s: float) -> PoolBackoff:
     """Compute the backoff state from `machines`, which must be all machines of the pool."""
     failed = [each for each in machines if each.failed or each.phase is MachinePhase.FAILED]
-    overcome = [each for each in failed if any(_disproves(state, other, each, now_s) for other in machines)]
+    overcome = [each for each in failed if any(_clears_failure(state, other, each, now_s) for other in machines)]
     counted = [each for each in failed if each not in overcome]
     forgettable = tuple(sorted(each.name for each in overcome if each.phase is MachinePhase.FAILED))
     if not counted:
-        return Trials(overcome=forgettable)
+        return PoolBackoff(overcome=forgettable)
     last = max(counted, key=lambda each: (each.phase_since_s, each.name))
     # Machines that were requested together count as one attempt.
     tries = len({each.created_at_s for each in counted})
     in_vain = len({each.created_at_s for each in counted if each.instance_id})
-    if in_vain >= MOST_TRIES:
+    if in_vain >= MAX_ATTEMPTS:
         next_at_s, then = (
             float("inf"),
             f"after {in_vain} attempts, the next one is tomorrow, or when the pool is updated",
         )
     else:
-        next_at_s = last.phase_since_s + min(LAST_PAUSE_S, FIRST_PAUSE_S * 2 ** (tries - 1))
+        next_at_s = last.phase_since_s + min(MAX_PAUSE_S, FIRST_PAUSE_S * 2 ** (tries - 1))
         then = f"the next attempt is at {format_utc(next_at_s)}"
-    return Trials(
+    return PoolBackoff(
         next_at_s=next_at_s,
         message=f"machine {last.name} failed: {last.message.rstrip('.')}",
         then=then,
@@ -77,10 +77,10 @@ def judge(state: State, machines: list[CloudMachine], now_s: float) -> Trials:
     )
 
 
-def _disproves(state: State, machine: CloudMachine, failed: CloudMachine, now_s: float) -> bool:
+def _clears_failure(state: State, machine: CloudMachine, failed: CloudMachine, now_s: float) -> bool:
     """Return whether `machine` is newer than `failed` and has been ready long enough to clear that failure."""
     node = state.nodes.get(machine.node_id)
     if not machine.counts or machine.created_at_s <= failed.created_at_s or node is None:
         return False
     ready_s = now_s - node.status_since_s if node.status is NodeStatus.READY else 0.0
-    return ready_s >= (GIVE_UP_S if failed.node_id else JOINED_S)
+    return ready_s >= (LOST_NODE_TIMEOUT_S if failed.node_id else JOIN_CONFIRMATION_S)

@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hivemind.machine.findings import VRRP, Finding, Level, Port, port_list
-from hivemind.machine.firewall.rules import Network, Obstacle, Packet, Table, find_obstacles
+from hivemind.machine.firewall.rules import Blocker, Network, Packet, Table, find_blockers
 from runtime.network.overlay.plan import BRIDGE, DNS_PORT, ECHO_PORT
 
 _MAX_SENDERS = 64
@@ -24,7 +24,7 @@ _ANY_PORT = 8080
 _FOR_EACH = "for the ADDRESS of each of them, if there are any:"
 
 
-class Door(Struct, frozen=True, kw_only=True):
+class PortGroup(Struct, frozen=True, kw_only=True):
     """A group of ports on this machine that other machines need to reach.
 
     Attributes:
@@ -51,25 +51,27 @@ class OverlayPaths(Struct, frozen=True):
     link: str
 
 
-def judge(tables: Sequence[Table], doors: Sequence[Door], overlay: OverlayPaths | None) -> list[Finding]:
+def evaluate_firewall(
+    tables: Sequence[Table], doors: Sequence[PortGroup], overlay: OverlayPaths | None
+) -> list[Finding]:
     """Return a finding for each port group that is or may be blocked, and a single one for all that are open."""
     internal = () if overlay is None else overlay.ranges
-    by_door = [(door, list(_judge_door(tables, door, internal))) for door in doors]
+    by_door = [(door, list(_evaluate_port_group(tables, door, internal))) for door in doors]
     found = [finding for _, findings in by_door for finding in findings]
     opened = [port for door, findings in by_door if not findings for port in door.ports]
     if opened:
         found.insert(0, Finding("firewall", Level.OK, f"this machine's rules accept {port_list(opened)}"))
-    return found if overlay is None else [*found, *_judge_overlay(tables, overlay)]
+    return found if overlay is None else [*found, *_evaluate_overlay(tables, overlay)]
 
 
-def _judge_door(tables: Sequence[Table], door: Door, internal: Sequence[Network]) -> Iterator[Finding]:
-    dropped: dict[Port, list[Obstacle]] = {}
+def _evaluate_port_group(tables: Sequence[Table], door: PortGroup, internal: Sequence[Network]) -> Iterator[Finding]:
+    dropped: dict[Port, list[Blocker]] = {}
     doubts: dict[str, list[Port]] = {}
     refused: list[Network] = []
     for port in door.ports:
         for sender in door.senders or (None,):
             packet = Packet(protocol=port[1], port=port[0], source=sender, destination=door.address, link=door.link)
-            obstacles = list(find_obstacles(tables, packet))
+            obstacles = list(find_blockers(tables, packet))
             certain = [obstacle for obstacle in obstacles if not obstacle.doubt]
             if certain and sender is None and (admitted := _find_admitted(tables, packet, certain, internal)):
                 doubts.setdefault(f"the rules admit only {_list_addresses(admitted)}", []).append(port)
@@ -82,7 +84,7 @@ def _judge_door(tables: Sequence[Table], door: Door, internal: Sequence[Network]
         blocking = [obstacle for obstacles in dropped.values() for obstacle in obstacles]
         senders = f" ({_list_addresses(refused)})" if refused else ""
         text = f"{_name_firewalls(blocking)} drops {port_list(list(dropped))} from {door.users}{senders} on {door.link}"
-        advice = _quote(_open_ports(door, dropped))
+        advice = _format_commands(_list_open_port_commands(door, dropped))
         yield Finding("firewall", door.if_closed, text, advice if door.is_public else f"{_FOR_EACH} {advice}")
     for reason, ports in doubts.items():
         text = f"cannot tell whether {door.users} reach {port_list(list(dict.fromkeys(ports)))}: {reason}"
@@ -90,7 +92,7 @@ def _judge_door(tables: Sequence[Table], door: Door, internal: Sequence[Network]
 
 
 def _find_admitted(
-    tables: Sequence[Table], packet: Packet, obstacles: Sequence[Obstacle], internal: Sequence[Network]
+    tables: Sequence[Table], packet: Packet, obstacles: Sequence[Blocker], internal: Sequence[Network]
 ) -> list[Network]:
     """Return the addresses named in the rules from which `packet` might pass, even if others are dropped."""
     named = dict.fromkeys(
@@ -103,11 +105,11 @@ def _find_admitted(
     return [
         sender
         for sender in islice(named, _MAX_SENDERS)
-        if all(obstacle.doubt for obstacle in find_obstacles(tables, replace(packet, source=sender)))
+        if all(obstacle.doubt for obstacle in find_blockers(tables, replace(packet, source=sender)))
     ]
 
 
-def _judge_overlay(tables: Sequence[Table], overlay: OverlayPaths) -> Iterator[Finding]:
+def _evaluate_overlay(tables: Sequence[Table], overlay: OverlayPaths) -> Iterator[Finding]:
     # Check only native nftables tables. The daemon adds iptables rules for these packets, but cannot override other
     # tables.
     others = [table for table in tables if table.program == "nft"]
@@ -115,13 +117,15 @@ def _judge_overlay(tables: Sequence[Table], overlay: OverlayPaths) -> Iterator[F
         (purpose, range_, obstacle)
         for range_ in overlay.ranges
         for purpose, packet in _list_overlay_packets(range_, overlay.link)
-        for obstacle in find_obstacles(others, packet)
+        for obstacle in find_blockers(others, packet)
     ]
     if certain := [each for each in traced if not each[2].doubt]:
         firewalls = _name_firewalls([obstacle for _, _, obstacle in certain])
         purposes = ", ".join(dict.fromkeys(purpose for purpose, _, _ in certain))
-        commands = _trust([(range_, obstacle) for _, range_, obstacle in certain])
-        yield Finding("firewall", Level.PROBLEM, f"{firewalls} drops the overlay's {purposes}", _quote(commands))
+        commands = _list_trust_commands([(range_, obstacle) for _, range_, obstacle in certain])
+        yield Finding(
+            "firewall", Level.PROBLEM, f"{firewalls} drops the overlay's {purposes}", _format_commands(commands)
+        )
     elif traced:
         purpose, _, obstacle = traced[0]
         text = f"cannot tell whether the overlay's {purpose} pass: it depends on {obstacle.doubt}"
@@ -139,7 +143,7 @@ def _list_overlay_packets(range_: Network, link: str) -> Iterator[tuple[str, Pac
         yield "packets between containers", replace(packet, link=arrival, out_link=departure)
 
 
-def _name_firewall(obstacle: Obstacle) -> str:
+def _name_firewall(obstacle: Blocker) -> str:
     table = obstacle.table
     if table.name == "firewalld" or "INPUT_ZONES" in obstacle.visited:
         return "firewalld"
@@ -149,42 +153,42 @@ def _name_firewall(obstacle: Obstacle) -> str:
     return f"the nftables table {table.family} {table.name}" if table.program == "nft" else table.program
 
 
-def _name_firewalls(obstacles: Iterable[Obstacle]) -> str:
+def _name_firewalls(obstacles: Iterable[Blocker]) -> str:
     first, *others = dict.fromkeys(map(_name_firewall, obstacles))
     return f"{first} (like {' and '.join(others)})" if others else first
 
 
-def _open_ports(door: Door, dropped: dict[Port, list[Obstacle]]) -> Iterator[str]:
+def _list_open_port_commands(door: PortGroup, dropped: dict[Port, list[Blocker]]) -> Iterator[str]:
     by_zone: dict[str, dict[str, None]] = {}
     for port, obstacles in dropped.items():
         for obstacle in obstacles:
             firewall, table, chain = _name_firewall(obstacle), obstacle.table, obstacle.entry.chain
             if firewall == "firewalld":
                 zone = next((f" --zone={m[1]}" for name in obstacle.visited if (m := _ZONE.fullmatch(name))), "")
-                by_zone.setdefault(zone, {})[_word_for_firewalld(door, port)] = None
+                by_zone.setdefault(zone, {})[_format_firewalld_rule(door, port)] = None
             elif firewall == "ufw":
-                yield f"ufw allow {_word_for_ufw(door, port)}"
+                yield f"ufw allow {_format_ufw_rule(door, port)}"
             elif table.program == "nft":
-                yield f"nft insert rule {table.family} {table.name} {chain} {_word_for_nft(door, port)} accept"
+                yield f"nft insert rule {table.family} {table.name} {chain} {_format_nft_rule(door, port)} accept"
             else:
-                yield f"{table.program} -t {table.name} -I {chain} {_word_for_iptables(door, port)} -j ACCEPT"
+                yield f"{table.program} -t {table.name} -I {chain} {_format_iptables_rule(door, port)} -j ACCEPT"
     yield from (f"firewall-cmd --permanent{zone} {' '.join(options)}" for zone, options in by_zone.items())
 
 
-def _word_for_firewalld(door: Door, port: Port) -> str:
+def _format_firewalld_rule(door: PortGroup, port: Port) -> str:
     if door.is_public:
         return f"--add-port={port[0]}/{port[1]}"
     packets = "protocol value=vrrp" if port == VRRP else f"port port={port[0]} protocol={port[1]}"
     return f"--add-rich-rule='rule family=ipv{door.address.version} source address=ADDRESS {packets} accept'"
 
 
-def _word_for_ufw(door: Door, port: Port) -> str:
+def _format_ufw_rule(door: PortGroup, port: Port) -> str:
     if door.is_public:
         return f"{port[0]}/{port[1]}"
     return "from ADDRESS proto vrrp" if port == VRRP else f"from ADDRESS to any port {port[0]} proto {port[1]}"
 
 
-def _word_for_nft(door: Door, port: Port) -> str:
+def _format_nft_rule(door: PortGroup, port: Port) -> str:
     packets = f"meta l4proto {port[1]}" if port == VRRP else f"{port[1]} dport {port[0]}"
     return packets if door.is_public else f"{_name_nft_family(door.address)} saddr ADDRESS {packets}"
 
@@ -193,12 +197,12 @@ def _name_nft_family(network: Network) -> str:
     return "ip" if network.version == 4 else "ip6"
 
 
-def _word_for_iptables(door: Door, port: Port) -> str:
+def _format_iptables_rule(door: PortGroup, port: Port) -> str:
     packets = f"-p {port[1]}" if port == VRRP else f"-p {port[1]} --dport {port[0]}"
     return packets if door.is_public else f"-s ADDRESS {packets}"
 
 
-def _trust(dropped: Iterable[tuple[Network, Obstacle]]) -> Iterator[str]:
+def _list_trust_commands(dropped: Iterable[tuple[Network, Blocker]]) -> Iterator[str]:
     for range_, obstacle in dropped:
         if _name_firewall(obstacle) == "firewalld":
             yield f"firewall-cmd --permanent --zone=trusted --add-source={range_}"
@@ -207,7 +211,7 @@ def _trust(dropped: Iterable[tuple[Network, Obstacle]]) -> Iterator[str]:
             yield f"nft insert rule {place} {_name_nft_family(range_)} saddr {range_} accept"
 
 
-def _quote(commands: Iterable[str]) -> str:
+def _format_commands(commands: Iterable[str]) -> str:
     """Join the commands into one shell line, and add the step that applies or persists them."""
     line = list(dict.fromkeys(commands))
     programs = {command.partition(" ")[0] for command in line}

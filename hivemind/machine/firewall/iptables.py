@@ -10,14 +10,14 @@ from collections.abc import Iterator, Sequence
 
 from hivemind.machine.firewall.rules import (
     Action,
+    BaseChain,
     Condition,
-    Entry,
     Field,
     Match,
     Rule,
     Table,
     Unknown,
-    name_protocol,
+    normalize_protocol,
     parse_network,
 )
 from runtime.network.overlay.firewall import tables
@@ -25,7 +25,7 @@ from runtime.network.overlay.firewall import tables
 _WORD = re.compile(r'"(?:[^"\\]|\\.)*"|\S+')
 _HOOKS = ("PREROUTING", "INPUT", "FORWARD")
 _ACTIONS = {"ACCEPT": Action.ACCEPT, "DROP": Action.DROP, "REJECT": Action.DROP, "RETURN": Action.RETURN}
-_HANDED_OVER = ("NFQUEUE", "QUEUE", "SYNPROXY", "TARPIT")
+_DELEGATING_TARGETS = ("NFQUEUE", "QUEUE", "SYNPROXY", "TARPIT")
 """Targets that delegate the verdict to another program. Other extensions, such as LOG, give no verdict."""
 _NAMES = {
     "-p": Field.PROTOCOL,
@@ -37,7 +37,7 @@ _NAMES = {
 }
 _ADDRESSES = {"-s": Field.SOURCE, "-d": Field.DESTINATION}
 _PARAMETERS = ("-m", "--comment", "--limit-burst", "--name", "--mask", "--rsource", "--seconds", "--hitcount")
-_FOR_FIRST_PACKETS = {"--limit": True, "--set": True, "--update": False, "--rcheck": False, "-f": False}
+_FIRST_PACKET_RESULTS = {"--limit": True, "--set": True, "--update": False, "--rcheck": False, "-f": False}
 """How rate limit, recent-sender and fragment matches evaluate for a new sender on an idle machine."""
 _FIRST_CLIENT_PORT = 1024
 
@@ -52,7 +52,7 @@ def parse(saved: str, program: str) -> list[Table]:
             if line.startswith("-A "):
                 _, chain, *words = _WORD.findall(line)
                 chains[chain] += _parse_rule(words, chains)
-        entries = tuple(Entry(hook, hook.lower(), _ACTIONS[policies[hook]]) for hook in _HOOKS if hook in policies)
+        entries = tuple(BaseChain(hook, hook.lower(), _ACTIONS[policies[hook]]) for hook in _HOOKS if hook in policies)
         family = "ip6" if program.startswith("ip6") else "ip"
         found.append(Table(name=name, family=family, program=program, entries=entries, chains=chains))
     return found
@@ -67,7 +67,7 @@ def _parse_rule(words: Sequence[str], chains: dict[str, list[Rule]]) -> Iterator
         yield Rule(conditions, _ACTIONS[target])
     elif target in chains:
         yield Rule(conditions, Action.JUMP if words[end] == "-j" else Action.GOTO, target)
-    elif target in _HANDED_OVER:
+    elif target in _DELEGATING_TARGETS:
         yield Rule((*conditions, Unknown(f"`-j {target}`")), Action.DROP)
         yield Rule(conditions, Action.ACCEPT)
 
@@ -86,13 +86,13 @@ def _parse_conditions(words: Sequence[str]) -> Iterator[Condition]:
 
 def _parse_condition(option: str, arguments: Sequence[str], *, is_negated: bool) -> Condition:
     """Parse one match option of a rule. Raises ValueError or IndexError if it is not supported."""
-    if option in _FOR_FIRST_PACKETS:
-        return _FOR_FIRST_PACKETS[option] != is_negated
+    if option in _FIRST_PACKET_RESULTS:
+        return _FIRST_PACKET_RESULTS[option] != is_negated
     values = arguments[0].split(",")
     if option in ("-i", "-o"):
         return Match(_NAMES[option], (re.sub(r"\+$", "*", arguments[0]),), is_negated)
     if option == "-p":
-        return Match(_NAMES[option], (name_protocol(arguments[0].lower()),), is_negated)
+        return Match(_NAMES[option], (normalize_protocol(arguments[0].lower()),), is_negated)
     if option in _NAMES:
         return Match(_NAMES[option], tuple(value.lower() for value in values), is_negated)
     if option in _ADDRESSES:

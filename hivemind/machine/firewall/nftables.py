@@ -10,22 +10,22 @@ from typing import Any
 
 from hivemind.machine.firewall.rules import (
     Action,
+    BaseChain,
     Condition,
-    Entry,
     Field,
     Match,
     Rule,
     Table,
     Unknown,
     Value,
-    name_protocol,
+    normalize_protocol,
     parse_network,
 )
 
 _ACTIONS = {action.name.lower(): action for action in Action} | {"reject": Action.DROP}
 _PASSIVE = ("counter", "log", "mangle", "set", "notrack", "continue", "flow", "ct helper")
 """Statements that neither test a packet nor give a verdict."""
-_HANDED_OVER = ("queue", "synproxy")
+_DELEGATING_STATEMENTS = ("queue", "synproxy")
 _FIELDS = {
     "meta nfproto": Field.VERSION,
     "meta l4proto": Field.PROTOCOL,
@@ -82,11 +82,11 @@ def parse(listed: str, known: Collection[tuple[str, str, str]] = ()) -> list[Tab
     return found
 
 
-def _parse_entries(chain: Mapping[str, Any]) -> Iterator[Entry]:
+def _parse_entries(chain: Mapping[str, Any]) -> Iterator[BaseChain]:
     hook = "prerouting" if chain["hook"] == "ingress" else chain["hook"]
     links = chain.get("dev", "")
     for link in links if isinstance(links, list) else [links]:
-        yield Entry(chain["name"], hook, _ACTIONS[chain.get("policy", "accept")], link)
+        yield BaseChain(chain["name"], hook, _ACTIONS[chain.get("policy", "accept")], link)
 
 
 def _parse_rule(statements: Sequence[Any], sets: _Sets) -> Iterator[Rule]:
@@ -108,7 +108,7 @@ def _parse_rule(statements: Sequence[Any], sets: _Sets) -> Iterator[Rule]:
             conditions += _parse_match(body, sets)
         elif kind == "limit" and isinstance(body, dict):
             conditions.append(not body.get("inv", False))
-        elif kind in _HANDED_OVER or (kind == "xt" and statement is statements[-1]):
+        elif kind in _DELEGATING_STATEMENTS or (kind == "xt" and statement is statements[-1]):
             # An iptables extension at the end of a rule is the rule's target.
             yield Rule((*conditions, Unknown(f"`{kind}`")), Action.DROP)
             yield Rule((*conditions, Unknown(f"`{kind}`")), Action.ACCEPT)
@@ -129,7 +129,9 @@ def _parse_match(match: Mapping[str, Any], sets: _Sets) -> Iterator[Condition]:
     elif name in _FIELDS and operator in ("==", "!=", "in"):
         field = _FIELDS[name]
         try:
-            values = tuple(value for each in _list_elements(match["right"], sets) for value in _parse(field, each))
+            values = tuple(
+                value for each in _list_elements(match["right"], sets) for value in _parse_element(field, each)
+            )
         except (ValueError, TypeError, KeyError):
             yield Unknown(f"`{name}`")
         else:
@@ -167,7 +169,7 @@ def _list_elements(value: Any, sets: _Sets) -> Sequence[Any]:
     return [value]
 
 
-def _parse(field: Field, element: Any) -> Iterator[Value]:
+def _parse_element(field: Field, element: Any) -> Iterator[Value]:
     """Parse a set element or match operand for `field`.
 
     Raises ValueError, TypeError or KeyError if unsupported.
@@ -175,7 +177,7 @@ def _parse(field: Field, element: Any) -> Iterator[Value]:
     is_address = field in (Field.SOURCE, Field.DESTINATION)
     match element:
         case {"elem": {"val": value}}:
-            yield from _parse(field, value)
+            yield from _parse_element(field, value)
         case {"prefix": {"addr": address, "len": length}}:
             yield parse_network(f"{address}/{length}")
         case {"range": [first, last]} if is_address:
@@ -185,7 +187,7 @@ def _parse(field: Field, element: Any) -> Iterator[Value]:
         case int() if field is Field.PORT:
             yield range(element, element + 1)
         case int() | str() if field is Field.PROTOCOL:
-            yield name_protocol(str(element))
+            yield normalize_protocol(str(element))
         case str() if field is not Field.PORT:
             yield parse_network(element) if is_address else element
         case _:

@@ -19,16 +19,16 @@ from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig
 from hivemind.machine.findings import VRRP, Finding, Level, Port
 from hivemind.machine.firewall import iptables, nftables
-from hivemind.machine.firewall.findings import Door, OverlayPaths, judge
+from hivemind.machine.firewall.findings import OverlayPaths, PortGroup, evaluate_firewall
 from hivemind.machine.firewall.rules import Field, Match, Network, Table, parse_network
 from hivemind.machine.floating import runs_keepalived
-from hivemind.own_address import find_link, own_address
+from hivemind.own_address import find_interface, own_address
 from runtime.network.overlay import netlink_reader, ranges
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.firewall import CHAIN
 from runtime.network.overlay.plan import TUNNEL_PORTS, VXLAN, WIREGUARD
 
-_LIST_S = 30.0
+_COMMAND_TIMEOUT_S = 30.0
 _LEGACY_TABLES = {
     "iptables": Path("/proc/thread-self/net/ip_tables_names"),
     "ip6tables": Path("/proc/thread-self/net/ip6_tables_names"),
@@ -43,13 +43,13 @@ def examine(config: DaemonConfig, *, has_overlay: bool) -> list[Finding]:
     """Check the firewall for a node with these settings. This call blocks, so run it in a thread."""
     try:
         tables = _read_tables()
-        address = config.advertise if find_link(config.advertise) else own_address(config.bind)
+        address = config.advertise if find_interface(config.advertise) else own_address(config.bind)
         tunnel = _find_tunnel(config) if has_overlay else None
-        doors = list(_list_doors(config, address, tunnel))
+        doors = list(_list_port_groups(config, address, tunnel))
         overlay = OverlayPaths(_find_ranges(config, tables), tunnel or doors[0].link) if has_overlay else None
     except (_Unreadable, OverlayError) as error:
         return [Finding("firewall", Level.NOTE, f"cannot tell which ports are open: {error}")]
-    return judge(tables, doors, overlay)
+    return evaluate_firewall(tables, doors, overlay)
 
 
 def find_command(command: str) -> str | None:
@@ -85,7 +85,7 @@ def _run(command: str, *arguments: str) -> str:
     if path is None:
         raise _Unreadable(f"there is no command {command}")
     try:
-        done = subprocess.run([path, *arguments], capture_output=True, timeout=_LIST_S, check=False)
+        done = subprocess.run([path, *arguments], capture_output=True, timeout=_COMMAND_TIMEOUT_S, check=False)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise _Unreadable(f"{command} failed: {error}") from error
     if done.returncode != 0:
@@ -105,12 +105,12 @@ def _find_tunnel(config: DaemonConfig) -> str | None:
     return VXLAN if config.overlay is OverlayMode.VXLAN else None
 
 
-def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Iterator[Door]:
+def _list_port_groups(config: DaemonConfig, address: str, tunnel: str | None) -> Iterator[PortGroup]:
     """Yield the port groups that must be reachable, starting with the ports for other nodes.
 
     `address` is this machine's address at which other nodes' packets arrive.
     """
-    own, link = parse_network(address), find_link(address) or "lo"
+    own, link = parse_network(address), find_interface(address) or "lo"
     between: list[Port] = [(config.peer_port, "tcp"), (config.peer_port, "udp")]
     between += [] if tunnel is None else [(TUNNEL_PORTS[tunnel], "udp")]
     known = {host for host, _ in config.join} | {host for _, host, _ in known_peers.load(config.data_dir)}
@@ -118,7 +118,7 @@ def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Itera
     for host in others:
         with suppress(ValueError):  # A host name.
             senders.append(parse_network(host))
-    nodes = Door(
+    nodes = PortGroup(
         users="other nodes",
         ports=tuple(between),
         link=link,
@@ -134,10 +134,10 @@ def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Itera
     # Nodes may communicate over a VPN, while visitors arrive on the default route.
     public, defaults = own_address(config.bind), DomainSettings()
     proxied = _find_proxy_ports()
-    yield Door(
+    yield PortGroup(
         users="clients of domains",
         ports=tuple((port, "tcp") for port in proxied or (defaults.http_port, defaults.https_port)),
-        link=find_link(public) or link,
+        link=find_interface(public) or link,
         address=parse_network(public),
         is_public=True,
         if_closed=Level.PROBLEM if proxied else Level.NOTE,

@@ -82,7 +82,7 @@ class Rule(Struct, frozen=True):
     target: str = ""
 
 
-class Entry(Struct, frozen=True):
+class BaseChain(Struct, frozen=True):
     """A base chain, which the kernel calls at `hook`: prerouting, input or forward.
 
     If `link` is set, the chain sees only packets from that interface.
@@ -105,11 +105,11 @@ class Table(Struct, frozen=True, kw_only=True):
     name: str
     family: str
     program: str
-    entries: tuple[Entry, ...]
+    entries: tuple[BaseChain, ...]
     chains: Mapping[str, Sequence[Rule]]
 
 
-class Obstacle(Struct, frozen=True):
+class Blocker(Struct, frozen=True):
     """A base chain that drops a packet, or might drop it.
 
     Attributes:
@@ -119,13 +119,13 @@ class Obstacle(Struct, frozen=True):
     """
 
     table: Table
-    entry: Entry
+    entry: BaseChain
     visited: tuple[str, ...]
     doubt: str
     senders: tuple[Network, ...]
 
 
-def find_obstacles(tables: Sequence[Table], packet: Packet) -> Iterator[Obstacle]:
+def find_blockers(tables: Sequence[Table], packet: Packet) -> Iterator[Blocker]:
     """Trace `packet` through all tables, and yield each base chain that drops it or might drop it."""
     hooks = ("prerouting", "forward" if packet.out_link else "input")
     other_family = "ip6" if packet.destination.version == 4 else "ip"
@@ -137,10 +137,10 @@ def find_obstacles(tables: Sequence[Table], packet: Packet) -> Iterator[Obstacle
             ends = {entry.policy if end is Action.RETURN else end for end in trace.follow(entry.chain)}
             if Action.DROP in ends:
                 doubt = trace.doubts[0] if Action.ACCEPT in ends else ""
-                yield Obstacle(table, entry, tuple(trace.ends), doubt, tuple(trace.senders))
+                yield Blocker(table, entry, tuple(trace.ends), doubt, tuple(trace.senders))
 
 
-def name_protocol(text: str) -> str:
+def normalize_protocol(text: str) -> str:
     """Normalise an IP protocol's name. Depending on /etc/protocols, tools print VRRP by name or by number."""
     return {"6": "tcp", "17": "udp", "vrrp": "112"}.get(text, text)
 

@@ -18,7 +18,7 @@ from hivemind.orchestrator.scheduler.node_metrics import Coordinate
 
 HALF_NEAR_S = 0.010
 """The round trip at which nearness is 0.5: within a rack nearness is close to 1, between continents close to 0."""
-MOST_RELATED = 16
+MAX_RELATED_NODES = 16
 """Distances are measured to at most this many nodes: those with the most related tasks."""
 
 
@@ -91,7 +91,7 @@ def _nearness(
 ) -> dict[str, float]:
     """Return the nearness by node id. Nodes without a network coordinate get the average of the others."""
     targets = sorted(related.items(), key=lambda item: (-item[1], item[0]))
-    targets = [(node_id, count) for node_id, count in targets if node_id in coordinates][:MOST_RELATED]
+    targets = [(node_id, count) for node_id, count in targets if node_id in coordinates][:MAX_RELATED_NODES]
     total = sum(count for _, count in targets)
     if not total:
         return {}

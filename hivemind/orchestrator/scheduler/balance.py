@@ -22,7 +22,7 @@ from consensus.model.app import App
 from consensus.model.node import Node, NodeStatus
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.task import Health, Task
-from consensus.model.workload import intolerable
+from consensus.model.workload import has_untolerated_taint
 from consensus.queries.endpoints import is_reached_at_own_nodes
 from consensus.queries.isolation_needs import needs_isolation
 from consensus.queries.writers import list_single_writer_volumes
@@ -32,15 +32,15 @@ from consensus.store.state import State
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
 from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, Candidate, ReservedCache, millis
 from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports
-from hivemind.orchestrator.scheduler.filters import lasting_filters
+from hivemind.orchestrator.scheduler.filters import static_filters
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.score import Scoring
 
 RETRY_AFTER_S = 600.0
 """How long an app is excluded from rebalancing after one of its moves has failed."""
-FULLEST_NODES = 16
+MAX_SEARCHED_NODES = 16
 """How many of the most heavily reserved nodes are searched for a replica to move when evening out load."""
-_WITHOUT_DAEMON = (NodeStatus.LOST, NodeStatus.RESTARTING)
+_DAEMON_DOWN_STATUSES = (NodeStatus.LOST, NodeStatus.RESTARTING)
 _NONE: Map[str, None] = Map()
 
 
@@ -105,18 +105,18 @@ class Balancer:
         if len(self._candidates) < 2 or not self._settled:
             return None
         # A node whose daemon is down may still forward requests to the replicas that it last knew about.
-        away = (node for node in self._state.nodes.values() if node.status in _WITHOUT_DAEMON)
+        away = (node for node in self._state.nodes.values() if node.status in _DAEMON_DOWN_STATUSES)
         if any(node.status is NodeStatus.RESTARTING or not self._is_settled(node) for node in away):
             return None
         for name in sorted(apps):
-            relocation = self._spread_better(name)
+            relocation = self._find_spreading_move(name)
             if relocation is not None:
                 return relocation
-        return self._share_load() if self._settings.strategy == "WorstFit" else None
+        return self._find_load_balancing_move() if self._settings.strategy == "WorstFit" else None
 
     # -- spread
 
-    def _spread_better(self, name: str) -> Relocation | None:
+    def _find_spreading_move(self, name: str) -> Relocation | None:
         app = self._state.apps.get(name)
         if app is None or not self._may_move(app):
             return None
@@ -125,7 +125,7 @@ class Balancer:
         best: tuple[tuple[int, int, int, float], Candidate, Candidate] | None = None
         for source in self._fullest_of_each_zone(spread):
             for target in self._best_of_each_zone(app, spread):
-                gain = self._gain(spread, source, target)
+                gain = self._spread_gain(spread, source, target)
                 if gain > (0, 0):
                     rank = (*gain, -spread.by_node[target.node.id], -_cost(target, costs))
                     if best is None or rank > best[0]:
@@ -135,9 +135,9 @@ class Balancer:
         _, source, target = best
         before, after = spread.by_node[source.node.id], spread.by_node[target.node.id]
         reason = f"moved to spread the app: {before} replicas were on {source.node.id}, {after} on {target.node.id}"
-        return Relocation(self._youngest(app, source.node.id), target.node.id, reason)
+        return Relocation(self._newest_task(app, source.node.id), target.node.id, reason)
 
-    def _gain(self, spread: _Spread, source: Candidate, target: Candidate) -> tuple[int, int]:
+    def _spread_gain(self, spread: _Spread, source: Candidate, target: Candidate) -> tuple[int, int]:
         """Return how many more replicas the source has than the target, as (zone difference, node difference).
 
         Return (0, 0) if a move would not improve the spread.
@@ -178,10 +178,10 @@ class Balancer:
 
     # -- load
 
-    def _share_load(self) -> Relocation | None:
+    def _find_load_balancing_move(self) -> Relocation | None:
         least = min(candidate.booked for candidate in self._settled)
         fullest = sorted(self._candidates.values(), key=lambda candidate: (-candidate.booked, candidate.node.id))
-        for source in fullest[:FULLEST_NODES]:
+        for source in fullest[:MAX_SEARCHED_NODES]:
             if source.booked - least <= self._settings.rebalance_threshold:
                 return None
             best = min(self._relocations_from(source), key=lambda option: option[:2], default=None)
@@ -206,13 +206,17 @@ class Balancer:
             target = self._emptier_target(app, spread, source)
             if target is None:
                 continue
-            after = _booked_with(target, app, 1)
+            after = _reserved_fraction_with(target, app, 1)
             # Without the margin, a move might merely swap the loads of the two nodes.
             if after <= source.booked - margin:
-                task = self._youngest(app, source.node.id)
+                task = self._newest_task(app, source.node.id)
                 reason = f"moved to share the load: {source.booked:.0%} of {source.node.id} was reserved, "
                 reason += f"{target.booked:.0%} of {target.node.id}"
-                yield max(after, _booked_with(source, app, -1)), task.id, Relocation(task, target.node.id, reason)
+                yield (
+                    max(after, _reserved_fraction_with(source, app, -1)),
+                    task.id,
+                    Relocation(task, target.node.id, reason),
+                )
 
     def _emptier_target(self, app: App, spread: _Spread, source: Candidate) -> Candidate | None:
         """Return the node on which a replica from `source` would be placed now.
@@ -273,14 +277,14 @@ class Balancer:
         if len(tasks) == 1 and tasks[0].status.health is Health.NONE:
             return False
         return len(tasks) == spec.replicas and all(
-            task.serving and not state.is_outdated(task) and not self._failed_lately(task) for task in tasks
+            task.serving and not state.is_outdated(task) and not self._move_failed_recently(task) for task in tasks
         )
 
     def _list_local_volumes(self, app: App) -> frozenset[str]:
         volumes = (self._state.volumes.get(mount.name) for mount in app.spec.all_volumes)
         return frozenset(volume.name for volume in volumes if volume is not None and volume.type == "local")
 
-    def _failed_lately(self, task: Task) -> bool:
+    def _move_failed_recently(self, task: Task) -> bool:
         move = self._state.moves.get(task.id)
         return move is not None and move.failed_at_s is not None and self._wall_s - move.failed_at_s < RETRY_AFTER_S
 
@@ -310,12 +314,12 @@ class Balancer:
 
     def _fits(self, demand: Demand) -> Iterator[Candidate]:
         try:
-            filters = lasting_filters(demand, parse_affinity(demand.node_affinity))
+            filters = static_filters(demand, parse_affinity(demand.node_affinity))
         except ValueError:
             return
         cpu_millis = millis(demand.cpu)
         for candidate in self._settled:
-            if intolerable(candidate.node.taints, demand.tolerations, ("PreferNoSchedule",)):
+            if has_untolerated_taint(candidate.node.taints, demand.tolerations, ("PreferNoSchedule",)):
                 continue
             roomy = (not cpu_millis or candidate.cpu_millis + cpu_millis <= candidate.cpu_millis_max) and (
                 not demand.memory_bytes or candidate.memory_bytes + demand.memory_bytes <= candidate.memory_bytes_max
@@ -336,7 +340,7 @@ class Balancer:
     def _zone(self, candidate: Candidate, label: str) -> str:
         return _zone_of(candidate.node, label)
 
-    def _youngest(self, app: App, node_id: str) -> Task:
+    def _newest_task(self, app: App, node_id: str) -> Task:
         tasks = [task for task in self._wanted(app) if task.node_id == node_id]
         return max(tasks, key=lambda task: (task.created_at_s, task.id))
 
@@ -350,7 +354,7 @@ def _zone_of(node: Node, label: str) -> str:
     return affinity_labels(node).get(label, "") if label else ""
 
 
-def _booked_with(candidate: Candidate, app: App, replicas: int) -> float:
+def _reserved_fraction_with(candidate: Candidate, app: App, replicas: int) -> float:
     """Return the node's reserved fraction after adding `replicas` replicas of `app` (removing, if negative)."""
     resources = app.spec.all_resources
     nominal = candidate.nominal_millis + replicas * (millis(resources.cpu) or NOMINAL_MILLIS)

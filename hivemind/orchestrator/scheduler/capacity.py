@@ -17,7 +17,7 @@ from consensus.model.resources import Resources
 from consensus.model.scheduling import SchedulerSettings
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from runtime.supervision.containment import contain
+from runtime.supervision.containment import report_error
 
 _NONE: Map[str, None] = Map()
 _NO_PORTS: frozenset[HostPort] = frozenset()
@@ -51,7 +51,7 @@ class Reserved(Struct, frozen=True):
         )
 
 
-class _NodeSum:
+class _NodeRequestTotals:
     """The requests of one node's tasks, by task id, and their sum."""
 
     def __init__(self) -> None:
@@ -84,7 +84,7 @@ class _NodeSum:
         except Exception as error:
             # Count a task whose requests cannot be read as requesting nothing. Otherwise it would block the placement
             # of all other tasks.
-            contain(f"app {state.tasks[task_id].app}", error)
+            report_error(f"app {state.tasks[task_id].app}", error)
             self._unread.add(task_id)
             return 0, 0
 
@@ -97,7 +97,7 @@ class ReservedCache:
     """
 
     def __init__(self) -> None:
-        self._known: dict[str, _NodeSum] = {}
+        self._known: dict[str, _NodeRequestTotals] = {}
         self._tenants: object = None
 
     def of(self, state: State, node_id: str) -> Reserved:
@@ -107,7 +107,7 @@ class ReservedCache:
         known = self._known.get(node_id)
         if known is None or known.task_ids is not task_ids:
             # Remove the entry while updating it, so that an error cannot leave a partial sum in the cache.
-            known = self._known.pop(node_id, None) or _NodeSum()
+            known = self._known.pop(node_id, None) or _NodeRequestTotals()
             known.update(state, task_ids)
             self._known[node_id] = known
         return known.reserved

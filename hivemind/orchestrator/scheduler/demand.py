@@ -135,7 +135,7 @@ class Demand(Struct, frozen=True):
     devices: tuple[DeviceNeed, ...] = ()
     pool: PoolNeed | None = None
 
-    def hopeful(self) -> Demand:
+    def assume_unchecked_paths(self) -> Demand:
         """Return a copy that assumes a host path exists on nodes that have not checked for it yet.
 
         Nodes only check the paths of apps that already exist.

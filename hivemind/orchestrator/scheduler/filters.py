@@ -12,14 +12,14 @@ from consensus.model.affinity import Term, affinity_labels
 from consensus.model.devices import DeviceNeed, choose_devices, describe_needs
 from consensus.model.engine_support import PROCESS
 from consensus.model.host_access import TRUST_LABEL, is_open_to_roles
-from consensus.model.node import TENANT_LABEL, ConditionKind, HostPort, NodeStatus, name_nodes
+from consensus.model.node import TENANT_LABEL, ConditionKind, HostPort, NodeStatus, format_node_ids
 from consensus.model.quantity import size_text
-from consensus.model.workload import Toleration, intolerable
+from consensus.model.workload import Toleration, has_untolerated_taint
 from consensus.queries.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
 from hivemind.orchestrator.scheduler.capacity import Candidate, millis
 from hivemind.orchestrator.scheduler.demand import Demand, Guard, PoolNeed
 
-_REPELLING = ("NoSchedule", "NoExecute")
+_BLOCKING_TAINT_EFFECTS = ("NoSchedule", "NoExecute")
 
 
 class Filter(Protocol):
@@ -61,7 +61,7 @@ class NotInMaintenance:
         return f"{count} in maintenance"
 
 
-class HasNoObstacle:
+class HasNoBlockingCondition:
     """Rejects nodes that report a condition that prevents the task from running, such as a full disk."""
 
     def __init__(self, kind: ConditionKind) -> None:
@@ -81,7 +81,9 @@ class Untainted:
         self._tolerations = tolerations
 
     def check(self, candidate: Candidate) -> bool:
-        return not candidate.node.taints or not intolerable(candidate.node.taints, self._tolerations, _REPELLING)
+        return not candidate.node.taints or not has_untolerated_taint(
+            candidate.node.taints, self._tolerations, _BLOCKING_TAINT_EFFECTS
+        )
 
     def explain(self, count: int) -> str:
         return f"{count} tainted"
@@ -100,7 +102,7 @@ class BelongsTo:
         return f"{count} without the label {TENANT_LABEL}={self._tenant}" if self._tenant else f"{count} of a tenant"
 
 
-class FiltersPackets:
+class EnforcesNetworkGuard:
     """Rejects nodes without the overlay network, which could not enforce the task's network restrictions."""
 
     def __init__(self, guard: Guard) -> None:
@@ -121,7 +123,7 @@ class FiltersPackets:
         namespace = self._guard.namespace
         label = f", or run it unguarded by adding {namespace} to the label {UNGUARDED_LABEL}" if namespace else ""
         remedy = f"remove {self._guard.bypass}" if self._guard.bypass else "turn the overlay on"
-        return f"{name_nodes(node_ids)}: {remedy}{label}"
+        return f"{format_node_ids(node_ids)}: {remedy}{label}"
 
 
 class MatchesAffinity:
@@ -233,7 +235,7 @@ class HasFreeDevices(HasDevices):
         return f"{count} where other replicas have the devices (need {describe_needs(self._needs)})"
 
 
-class HonoursSettings:
+class EngineSupportsSettings:
     """Rejects nodes that use the process engine, which runs plain processes instead of containers.
 
     `lacking` lists the task's settings that this engine does not support.
@@ -295,7 +297,7 @@ class HasPool:
     def advise(self, node_ids: Sequence[str]) -> str:
         """Return a hint with the first rejected node's reason, naming all nodes that have the same reason."""
         problem = self._problems[node_ids[0]]
-        return f"{name_nodes([each for each in node_ids if self._problems[each] == problem])}: {problem}"
+        return f"{format_node_ids([each for each in node_ids if self._problems[each] == problem])}: {problem}"
 
 
 class HasPaths:
@@ -321,7 +323,7 @@ class HasPaths:
         return f"{count} without {' or '.join(sorted(self._paths | self._of_volumes))}"
 
 
-class TakesNoVolume:
+class VolumeNameConflict:
     """Rejects all nodes because the replica's volume name is taken by a volume not created for its app."""
 
     def __init__(self, volume: str) -> None:
@@ -361,32 +363,32 @@ def _lack(count: int) -> str:
     return "lacks" if count == 1 else "lack"
 
 
-def lasting_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]:
+def static_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]:
     """Return the filters whose results do not change while a batch of tasks is placed.
 
     `terms` is the parsed node affinity, or the error message if it cannot be parsed.
     """
     filters: list[Filter] = [IsReady(), NotDraining(), NotInMaintenance()]
-    filters += [HasNoObstacle(kind) for kind in ConditionKind if kind.stops_work]
+    filters += [HasNoBlockingCondition(kind) for kind in ConditionKind if kind.stops_work]
     filters.append(Untainted(demand.tolerations))
     if demand.tenant is not None:
         filters.append(BelongsTo(demand.tenant))
     if demand.guard is not None:
-        filters.append(FiltersPackets(demand.guard))
+        filters.append(EnforcesNetworkGuard(demand.guard))
     if demand.restricted:
-        filters.append(HasNoObstacle(ConditionKind.NO_ISOLATION))
+        filters.append(HasNoBlockingCondition(ConditionKind.NO_ISOLATION))
     if demand.cpu_limit or demand.memory_limit_bytes:
         filters.append(LargeEnough(demand.cpu_limit, demand.memory_limit_bytes))
     if demand.host_paths or demand.volume_paths:
         filters.append(HasPaths(demand.host_paths, demand.volume_paths))
     if demand.foreign_volume:
-        filters.append(TakesNoVolume(demand.foreign_volume))
+        filters.append(VolumeNameConflict(demand.foreign_volume))
     if demand.pool is not None:
         filters.append(HasPool(demand.pool))
     if demand.host_ports:
         filters.append(HasHostPorts(demand.host_ports))
     if demand.process_lacks:
-        filters.append(HonoursSettings(demand.process_lacks))
+        filters.append(EngineSupportsSettings(demand.process_lacks))
     if demand.devices:
         filters.append(HasDevices(demand.devices))
     if demand.confined_to:
@@ -423,12 +425,12 @@ def rejections(candidates: Sequence[Candidate], filters: Sequence[Filter]) -> li
     for candidate in members:
         if (i := _rejected_by(candidate, filters)) is not None:
             rejected.setdefault(i, []).append(candidate.node.id)
-    return [_word_reason(filters[i], rejected[i]) for i in sorted(rejected, key=lambda i: (-len(rejected[i]), i))]
+    return [_format_reason(filters[i], rejected[i]) for i in sorted(rejected, key=lambda i: (-len(rejected[i]), i))]
 
 
-def _word_reason(rule: Filter, node_ids: Sequence[str]) -> str:
+def _format_reason(rule: Filter, node_ids: Sequence[str]) -> str:
     reason = rule.explain(len(node_ids))
-    return f"{reason} ({rule.advise(node_ids)})" if isinstance(rule, FiltersPackets | HasPool) else reason
+    return f"{reason} ({rule.advise(node_ids)})" if isinstance(rule, EnforcesNetworkGuard | HasPool) else reason
 
 
 def _rejected_by(candidate: Candidate, filters: Sequence[Filter]) -> int | None:

@@ -11,18 +11,18 @@ from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved
 from hivemind.orchestrator.scheduler.demand import Demand
 from hivemind.orchestrator.scheduler.filters import (
+    EngineSupportsSettings,
     Filter,
     HasCpu,
     HasDevices,
     HasMemory,
-    HonoursSettings,
     LargeEnough,
     RunsImage,
     explain,
 )
 
 
-def why_impossible(state: State, app: App, revision: int) -> str:
+def explain_unschedulable(state: State, app: App, revision: int) -> str:
     """Why no node can run a task of `revision`; "" if an empty node could run it, or if there are no nodes yet."""
     if why := explain_unrunnable_image(state, state.specs[app.name, revision]):
         return why
@@ -30,7 +30,7 @@ def why_impossible(state: State, app: App, revision: int) -> str:
     filters: list[Filter] = [
         LargeEnough(demand.cpu_limit, demand.memory_limit_bytes),
         *([RunsImage(demand.architectures)] if demand.architectures else []),
-        *([HonoursSettings(demand.process_lacks)] if demand.process_lacks else []),
+        *([EngineSupportsSettings(demand.process_lacks)] if demand.process_lacks else []),
         *([HasDevices(demand.devices)] if demand.devices else []),
         HasCpu(demand.cpu),
         HasMemory(demand.memory_bytes),

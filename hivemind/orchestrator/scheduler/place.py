@@ -17,7 +17,7 @@ from msgspec import Struct
 from consensus.commands import Placement
 from consensus.model.affinity import Term, affinity_labels, parse_affinity
 from consensus.model.devices import choose_devices
-from consensus.model.workload import intolerable
+from consensus.model.workload import has_untolerated_taint
 from hivemind.orchestrator.scheduler.affinity import NO_AFFINITY, AffinityMatch
 from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved, millis
 from hivemind.orchestrator.scheduler.demand import Demand
@@ -32,14 +32,14 @@ from hivemind.orchestrator.scheduler.filters import (
     NotDraining,
     NotInMaintenance,
     explain,
-    lasting_filters,
     rejections,
+    static_filters,
 )
-from hivemind.orchestrator.scheduler.queue import Changes, LoadQueue, SpreadQueue, ZonedQueue
+from hivemind.orchestrator.scheduler.queue import LoadQueue, NodeChangeLog, SpreadQueue, ZonedQueue
 from hivemind.orchestrator.scheduler.score import Score, Scoring
 from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot
 
-_AVOIDING = ("PreferNoSchedule",)
+_SOFT_TAINT_EFFECTS = ("PreferNoSchedule",)
 
 
 def place(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[Placement]:
@@ -51,7 +51,7 @@ def place(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[Placement]:
     return [batch.place(task) for task in tasks]
 
 
-class Explained(Struct, frozen=True, kw_only=True):
+class ExplainedPlacement(Struct, frozen=True, kw_only=True):
     """A placement decision together with the reasons for it.
 
     Attributes:
@@ -66,7 +66,7 @@ class Explained(Struct, frozen=True, kw_only=True):
     turned_down: tuple[str, ...] = ()
 
 
-def explain_all(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[Explained]:
+def explain_all(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[ExplainedPlacement]:
     """Return the same decisions as `place`, each with its reasons."""
     batch = _Batch(snapshot, tasks)
     return [batch.explained(task) for task in tasks]
@@ -89,14 +89,14 @@ class _DemandGroup:
         candidates: Iterable[Candidate],
         affinity: AffinityMatch,
         scoring: Scoring,
-        changes: Changes,
+        changes: NodeChangeLog,
     ) -> None:
         terms: Sequence[Term] | str
         try:
             terms = parse_affinity(demand.node_affinity)
         except ValueError as error:
             terms = str(error)
-        self.filters: list[Filter] = lasting_filters(demand, terms)
+        self.filters: list[Filter] = static_filters(demand, terms)
         self.bound_ports = demand.bound_ports
         self.resource_filters: list[Filter] = [HasCpu(demand.cpu), HasMemory(demand.memory_bytes)]
         if demand.bound_ports:
@@ -110,7 +110,9 @@ class _DemandGroup:
         preferred: list[Candidate] = []
         avoided: list[Candidate] = []
         for candidate in candidates:
-            avoids = candidate.node.taints and intolerable(candidate.node.taints, demand.tolerations, _AVOIDING)
+            avoids = candidate.node.taints and has_untolerated_taint(
+                candidate.node.taints, demand.tolerations, _SOFT_TAINT_EFFECTS
+            )
             (avoided if avoids else preferred).append(candidate)
         self.tiers = [preferred, avoided] if avoided else [preferred]
         self.fits = self._make_fits()
@@ -144,7 +146,7 @@ class _Batch:
     def __init__(self, snapshot: Snapshot, tasks: Sequence[PendingTask]) -> None:
         nothing = Reserved()
         self._scoring = Scoring(snapshot.settings, [node.id for node in snapshot.nodes])
-        self._changes = Changes(kept=self._scoring.improves)
+        self._changes = NodeChangeLog(kept=self._scoring.improves)
         cost = self._scoring.base_cost()
         self._candidates = {
             node.id: Candidate(
@@ -173,14 +175,14 @@ class _Batch:
 
     def place(self, task: PendingTask) -> Placement:
         group = self._group(task.demand)
-        placement = self._try(task, group)
+        placement = self._try_place(task, group)
         if placement.node_id is None and task.room_on in self._candidates:
             kept = self._candidates[task.room_on]
             kept.take(group.cpu_millis, group.memory_bytes)
-            self._changes.took(kept)
+            self._changes.record_assignment(kept)
         return placement
 
-    def _try(self, task: PendingTask, group: _DemandGroup) -> Placement:
+    def _try_place(self, task: PendingTask, group: _DemandGroup) -> Placement:
         if group.failure is not None and task.node_id is None:
             return Placement(task.task_id, None, group.failure)
         candidate = self._choose(task, group)
@@ -191,10 +193,10 @@ class _Batch:
             # Nodes only fill up while a batch is placed, so the later tasks with this demand fail for the same reason.
             group.failure = explain(list(self._candidates.values()), self._filters(task, group))
             return Placement(task.task_id, None, group.failure)
-        self._take(task, group, candidate)
+        self._assign(task, group, candidate)
         return Placement(task.task_id, candidate.node.id)
 
-    def explained(self, task: PendingTask) -> Explained:
+    def explained(self, task: PendingTask) -> ExplainedPlacement:
         group = self._group(task.demand)
         reasons = tuple(rejections(self._allowed(task), self._filters(task, group)))
         spread = dict(self._spread.get(task.spread_key, {}))
@@ -202,7 +204,7 @@ class _Batch:
         candidate = None if hopeless else self._choose(task, group)
         score = None if candidate is None else self._scoring.score(candidate, group.affinity)
         replicas = 0 if candidate is None else spread.get(candidate.node.id, 0)
-        return Explained(placement=self.place(task), score=score, replicas_there=replicas, turned_down=reasons)
+        return ExplainedPlacement(placement=self.place(task), score=score, replicas_there=replicas, turned_down=reasons)
 
     def _group(self, demand: Demand) -> _DemandGroup:
         group = self._groups.get(demand)
@@ -252,14 +254,14 @@ class _Batch:
     def _companions_of(self, volume: str) -> frozenset[str]:
         return self._companions.get(volume, frozenset())
 
-    def _take(self, task: PendingTask, group: _DemandGroup, candidate: Candidate) -> None:
+    def _assign(self, task: PendingTask, group: _DemandGroup, candidate: Candidate) -> None:
         node_id, spread = candidate.node.id, self._spread[task.spread_key]
         candidate.take(group.cpu_millis, group.memory_bytes)
         if group.bound_ports:
             candidate.bound_ports |= group.bound_ports
         if group.devices and (holding := choose_devices(group.devices, candidate.node.devices, candidate.held_devices)):
             candidate.held_devices |= frozenset(holding.units)
-        self._changes.took(candidate)
+        self._changes.record_assignment(candidate)
         spread[node_id] = spread.get(node_id, 0) + 1
         for label, in_zone in self._in_zone.get(task.spread_key, {}).items():
             zones = group.zones if label == group.spread else None

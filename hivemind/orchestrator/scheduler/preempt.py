@@ -22,17 +22,17 @@ from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved, ReservedCache, millis
 from hivemind.orchestrator.scheduler.demand import Demand
-from hivemind.orchestrator.scheduler.filters import lasting_filters
+from hivemind.orchestrator.scheduler.filters import static_filters
 from hivemind.orchestrator.scheduler.snapshot import PendingTask
 
-AT_ONCE = 32
+MAX_PREEMPTORS_PER_PLAN = 32
 """The maximum number of pending tasks for which one scheduling pass attempts preemption.
 
 It is limited because the search examines every task on every node that passes the filters.
 """
 
 
-class MadeRoom(Struct, frozen=True):
+class Preemption(Struct, frozen=True):
     """A planned preemption: `task` will fit on `node_id` once `victims` have stopped.
 
     Tasks that are already stopping on that node must finish stopping too.
@@ -43,7 +43,7 @@ class MadeRoom(Struct, frozen=True):
     victims: list[str]
 
 
-class _Running(Struct, frozen=True, eq=False):
+class _PreemptibleTask(Struct, frozen=True, eq=False):
     """A task that is meant to keep running on a node, with its priority, tenant and resource requests."""
 
     priority: int
@@ -53,7 +53,7 @@ class _Running(Struct, frozen=True, eq=False):
     memory_bytes: int
 
 
-class _NodeRoom(Struct):
+class _NodeCapacity(Struct):
     """A node's free capacity and preemptible tasks while preemptions are planned.
 
     Attributes:
@@ -64,10 +64,10 @@ class _NodeRoom(Struct):
     node: Node
     cpu_millis: int
     memory_bytes: int
-    running: list[_Running]
+    running: list[_PreemptibleTask]
 
 
-def _find_least_priority(state: State) -> int:
+def _find_lowest_priority(state: State) -> int:
     """Return the lowest priority of any app; 0 without apps."""
     by_class = lookups.BY_PRIORITY_CLASS["apps"]
     classes = [state.get_members(by_class, name) for name in state.list_terms(by_class)]
@@ -77,20 +77,20 @@ def _find_least_priority(state: State) -> int:
     return min(priorities, default=0)
 
 
-def list_spared(state: State) -> list[str]:
+def list_preemption_exempt_tasks(state: State) -> list[str]:
     """Return the ids of tasks that are exempt from preemption only until they finish initializing.
 
     Return an empty list unless some pending task has a high enough priority to preempt another task.
     """
     waiting = {(task.app, task.revision) for task in map(state.tasks.__getitem__, state.unplaced_task_ids)}
-    if not waiting or max(state.priority(state.specs[key]) for key in waiting) <= _find_least_priority(state):
+    if not waiting or max(state.priority(state.specs[key]) for key in waiting) <= _find_lowest_priority(state):
         return []
     return [task.id for task in state.tasks.values() if state.is_initializing(task)]
 
 
-def make_room(
+def plan_preemptions(
     state: State, failed: Iterable[tuple[Task, PendingTask]], settings: SchedulerSettings, cache: ReservedCache
-) -> list[MadeRoom]:
+) -> list[Preemption]:
     """Plan preemptions for the tasks in `failed`, which could not be placed and are in order of priority.
 
     Tasks that no preemption would help are left out. Some tasks never preempt others: tasks that mount a local volume
@@ -100,23 +100,29 @@ def make_room(
     asking = [(task, pending) for task, pending in failed if not (pending.demand.volumes or pending.demand.bound_ports)]
     asking = [(task, pending) for task, pending in asking if not pending.demand.devices]
     asking = [(task, pending) for task, pending in asking if state.resolve_spec(task).namespace not in state.clones]
-    least = _find_least_priority(state)
-    asking = [(task, pending) for task, pending in asking if state.priority(state.resolve_spec(task)) > least][:AT_ONCE]
+    least = _find_lowest_priority(state)
+    asking = [(task, pending) for task, pending in asking if state.priority(state.resolve_spec(task)) > least][
+        :MAX_PREEMPTORS_PER_PLAN
+    ]
     if not asking:
         return []
-    nodes = [_node_room(state, node, settings, cache) for _, node in sorted(state.nodes.items()) if node.schedulable]
-    made: list[MadeRoom] = []
+    nodes = [
+        _build_node_capacity(state, node, settings, cache)
+        for _, node in sorted(state.nodes.items())
+        if node.schedulable
+    ]
+    made: list[Preemption] = []
     for task, pending in asking:
         allowed = [room for room in nodes if pending.node_id in (None, room.node.id)]
         spec = state.resolve_spec(task)
         tenant = state.tenant_by_namespace.get(spec.namespace)
-        choice = _make_room(allowed, pending.demand, state.priority(spec), tenant)
+        choice = _plan_preemption(allowed, pending.demand, state.priority(spec), tenant)
         if choice is not None:
-            made.append(MadeRoom(task, *choice))
+            made.append(Preemption(task, *choice))
     return made
 
 
-def _node_room(state: State, node: Node, settings: SchedulerSettings, cache: ReservedCache) -> _NodeRoom:
+def _build_node_capacity(state: State, node: Node, settings: SchedulerSettings, cache: ReservedCache) -> _NodeCapacity:
     now = Candidate(node, cache.of(state, node.id), settings)
     free_cpu, free_memory = now.cpu_millis_max - now.cpu_millis, now.memory_bytes_max - now.memory_bytes
     running = []
@@ -128,16 +134,16 @@ def _node_room(state: State, node: Node, settings: SchedulerSettings, cache: Res
             continue
         if task.wanted:
             tenant = state.tenant_by_namespace.get(spec.namespace)
-            running.append(_Running(state.priority(spec), tenant, task, cpu, memory))
+            running.append(_PreemptibleTask(state.priority(spec), tenant, task, cpu, memory))
         else:
             free_cpu, free_memory = free_cpu + cpu, free_memory + memory
     # Among tasks of equal priority, the newest stops first, because it has done the least work.
     running.sort(key=lambda each: (each.priority, -each.task.created_at_s, each.task.id))
-    return _NodeRoom(node, free_cpu, free_memory, running)
+    return _NodeCapacity(node, free_cpu, free_memory, running)
 
 
-def _make_room(
-    nodes: list[_NodeRoom], demand: Demand, priority: int, tenant: str | None
+def _plan_preemption(
+    nodes: list[_NodeCapacity], demand: Demand, priority: int, tenant: str | None
 ) -> tuple[str, list[str]] | None:
     """Choose a node and the tasks of `tenant` to preempt there, and reserve the capacity in `nodes`.
 
@@ -145,10 +151,10 @@ def _make_room(
     """
     cpu, memory = millis(demand.cpu), demand.memory_bytes
     try:
-        filters = lasting_filters(demand, parse_affinity(demand.node_affinity))
+        filters = static_filters(demand, parse_affinity(demand.node_affinity))
     except ValueError:
         return None
-    best: tuple[tuple[int, int, int, str], _NodeRoom, list[_Running]] | None = None
+    best: tuple[tuple[int, int, int, str], _NodeCapacity, list[_PreemptibleTask]] | None = None
     for room in nodes:
         if not all(rule.check(Candidate(room.node, Reserved(), SchedulerSettings())) for rule in filters):
             continue
@@ -168,13 +174,15 @@ def _make_room(
     return room.node.id, [victim.task.id for victim in victims]
 
 
-def _fewest_victims(room: _NodeRoom, cpu: int, memory: int, priority: int, tenant: str | None) -> list[_Running] | None:
+def _fewest_victims(
+    room: _NodeCapacity, cpu: int, memory: int, priority: int, tenant: str | None
+) -> list[_PreemptibleTask] | None:
     """Return the lowest-priority tasks of `tenant` that must stop so that `cpu` and `memory` are free.
 
     Return None if stopping the tasks below `priority` is not enough.
     """
     lack_cpu, lack_memory = (cpu - room.cpu_millis if cpu else 0), (memory - room.memory_bytes if memory else 0)
-    victims: list[_Running] = []
+    victims: list[_PreemptibleTask] = []
     for other in room.running:
         if lack_cpu <= 0 and lack_memory <= 0:
             break

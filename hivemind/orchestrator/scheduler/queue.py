@@ -3,7 +3,8 @@
 The queues are heaps that are updated lazily. While a batch is placed, an app's replica count on a node only increases,
 and a full node stays full. If node costs also only rise, a stale heap entry can only rank too well. It is corrected
 when it reaches the top, so the entry returned is always the true minimum. If costs can fall (`Scoring.improves`), each
-queue reads from `Changes` which nodes received tasks since it last checked, and pushes new entries for those nodes.
+queue reads from `NodeChangeLog` which nodes received tasks since it last checked, and pushes new entries for those
+nodes.
 """
 
 from __future__ import annotations
@@ -22,14 +23,14 @@ Entry = tuple[int, float, Rank]
 E = TypeVar("E", bound=tuple[Any, ...])
 
 
-class Changes:
+class NodeChangeLog:
     """A log of the nodes that were assigned tasks, in order. Nothing is recorded unless `kept` is true."""
 
     def __init__(self, *, kept: bool) -> None:
         self.kept = kept
         self.taken: list[Candidate] = []
 
-    def took(self, candidate: Candidate) -> None:
+    def record_assignment(self, candidate: Candidate) -> None:
         if self.kept:
             self.taken.append(candidate)
 
@@ -45,7 +46,7 @@ class _Queue(ABC, Generic[E]):
         candidates: Iterable[Candidate],
         fits: Callable[[Candidate], bool],
         affinity_costs: Mapping[str, float],
-        changes: Changes,
+        changes: NodeChangeLog,
     ) -> None:
         self._candidates = {candidate.node.id: candidate for candidate in candidates}
         self._fits = fits
@@ -117,7 +118,7 @@ class SpreadQueue(_Queue[Entry]):
         fits: Callable[[Candidate], bool],
         affinity_costs: Mapping[str, float],
         spread: Mapping[str, int],
-        changes: Changes,
+        changes: NodeChangeLog,
     ) -> None:
         self._spread = spread
         super().__init__(candidates, fits, affinity_costs, changes)

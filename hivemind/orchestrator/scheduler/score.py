@@ -98,7 +98,7 @@ class Scoring:
             case "BestFit":
                 return lambda candidate: candidate.booked
             case "FirstFit":
-                values = _by_name(self._node_ids)
+                values = _score_by_node_order(self._node_ids)
                 return lambda candidate: values[candidate.node.id]
             case "Random":
                 seed = self._settings.random_seed
@@ -106,7 +106,7 @@ class Scoring:
                 return lambda candidate: draw(f"{seed}/{candidate.node.id}/{candidate.tasks}")
 
 
-def _by_name(node_ids: Sequence[str]) -> Mapping[str, float]:
+def _score_by_node_order(node_ids: Sequence[str]) -> Mapping[str, float]:
     return {node_id: 1 - number / len(node_ids) for number, node_id in enumerate(sorted(node_ids))}
 
 

@@ -20,7 +20,7 @@ from consensus.queries.confinement import is_confined
 from consensus.queries.devices import map_device_holders
 from consensus.queries.endpoints import is_reached_at_own_nodes
 from consensus.queries.isolation_needs import needs_isolation
-from consensus.queries.replica_volumes import find_foreign_volume, list_coming_in_pool
+from consensus.queries.replica_volumes import find_foreign_volume, list_pending_pooled_volumes
 from consensus.queries.volume_moves import find_resuming_node
 from consensus.store import lookups
 from consensus.store.state import State
@@ -111,7 +111,7 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
         )
     )
     taken = taken_ports(state)
-    reached_at = {name: _map_reached_nodes(state, name) for name in {task.app for task in tasks}}
+    reached_at = {name: _map_host_port_nodes(state, name) for name in {task.app for task in tasks}}
     demands: dict[tuple[str, int, int], Demand] = {}
     pending = []
     for task in tasks:
@@ -138,7 +138,7 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
                     demand,
                     foreign_volume=find_foreign_volume(state, spec, slot) if slot else "",
                     volume_paths=state.list_volume_paths(spec),
-                    pool=find_pool_need(state, demand.volumes, list_coming_in_pool(state, spec, slot)),
+                    pool=find_pool_need(state, demand.volumes, list_pending_pooled_volumes(state, spec, slot)),
                 )
         revision = task.revision if task.app in state.changing_apps else None
         writer = find_resuming_node(state, task)
@@ -156,7 +156,7 @@ def _select_bound(state: State, names: Iterable[str]) -> frozenset[str]:
     return frozenset(name for name in names if (volume := state.volumes.get(name)) is not None and volume.is_bound)
 
 
-def _map_reached_nodes(state: State, name: str) -> dict[int, str]:
+def _map_host_port_nodes(state: State, name: str) -> dict[int, str]:
     """Map each slot to the node of its oldest replica, if the app publishes a port in `host` mode."""
     app = state.apps.get(name)
     if app is None or not is_reached_at_own_nodes(state, app):
@@ -174,15 +174,15 @@ def take_snapshot(
     """
     apps = {task.spread_key: task for task in pending}
     volumes = frozenset(chain.from_iterable(task.demand.volumes for task in pending))
-    pinned = _pinned(state, volumes)
+    pinned = _map_volume_nodes(state, volumes)
     companions = _companions(state, volumes - pinned.keys())
     affinities = {task.demand.service_affinity for task in pending}
     cache.keep_only(state)
     return Snapshot(
         nodes=tuple(sorted(state.nodes.values(), key=lambda node: node.id)),
         reserved={node_id: cache.of(state, node_id) for node_id in state.nodes},
-        spread={key: _spread(state, task) for key, task in apps.items()},
-        pinned=pinned | _pinned(state, frozenset().union(*set(companions.values())) - volumes),
+        spread={key: _count_replicas_by_node(state, task) for key, task in apps.items()},
+        pinned=pinned | _map_volume_nodes(state, frozenset().union(*set(companions.values())) - volumes),
         companions=companions,
         affinities={text: match_affinity(state, text, node_metrics.coordinates) for text in affinities if text},
         busy=node_metrics.busy,
@@ -194,7 +194,7 @@ def take_snapshot(
     )
 
 
-def _spread(state: State, pending: PendingTask) -> dict[str, int]:
+def _count_replicas_by_node(state: State, pending: PendingTask) -> dict[str, int]:
     counts: dict[str, int] = {}
     for task_id in state.task_ids_by_app.get(pending.app, ()):
         task = state.tasks[task_id]
@@ -216,13 +216,13 @@ def _bound_ports(state: State) -> dict[str, frozenset[HostPort]]:
     return ports
 
 
-def _pinned(state: State, volumes: Iterable[str]) -> dict[str, frozenset[str]]:
+def _map_volume_nodes(state: State, volumes: Iterable[str]) -> dict[str, frozenset[str]]:
     names = list(volumes)
-    users = _users(state, {name for name in names if state.volumes[name].node_id is None})
+    users = _map_mounting_tasks(state, {name for name in names if state.volumes[name].node_id is None})
     return {name: nodes for name in names if (nodes := _nodes_of_volume(state, name, users.get(name, ())))}
 
 
-def _users(state: State, volumes: Set[str]) -> dict[str, list[Task]]:
+def _map_mounting_tasks(state: State, volumes: Set[str]) -> dict[str, list[Task]]:
     """Map each of `volumes` to the tasks that mount it."""
     users: dict[str, list[Task]] = {}
     for app in {app for app, _ in state.find_mounting("specs", volumes)}:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from consensus.model.alert import Severity
 from consensus.queries.alerts import Problem
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.durable_responses import explain_out_of_sync, list_gated_groups, requires_mirror
 from consensus.queries.volume_groups import has_lost_writer
 from consensus.store import lookups
@@ -25,7 +25,7 @@ def list_unconfirmed(state: State) -> Iterator[tuple[str, Problem]]:
     for namespace in state.list_terms(lookups.DURABLE_APPS):
         for group in list_gated_groups(state, namespace):
             is_settled = not group.mirrors or (group.in_sync is not None and group.in_sync.epoch == group.epoch)
-            is_alone = all(is_away(state, node_id) for node_id in group.in_sync_ids)
+            is_alone = all(is_lost_or_removed(state, node_id) for node_id in group.in_sync_ids)
             if is_settled and is_alone and not has_lost_writer(state, group):
                 severity, effect = Severity.WARNING, "Writes continue, and automatic failover is off"
                 if requires_mirror(state, namespace):
@@ -38,10 +38,12 @@ def list_unconfirmed(state: State) -> Iterator[tuple[str, Problem]]:
                 break
 
 
-def has_lone_copy(state: State, namespace: str) -> bool:
+def has_single_reachable_copy(state: State, namespace: str) -> bool:
     """Return whether a volume group behind the namespace's durable responses has only one reachable copy.
 
     If so, the namespace already has this module's alert, or will get it when the failover ends.
     """
     groups = list_gated_groups(state, namespace)
-    return any(sum(not is_away(state, each) for each in (group.writer, *group.mirror_ids)) == 1 for group in groups)
+    return any(
+        sum(not is_lost_or_removed(state, each) for each in (group.writer, *group.mirror_ids)) == 1 for group in groups
+    )

@@ -14,9 +14,9 @@ from collections.abc import Callable, Mapping
 from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, Failover, Promotion, VolumeGroup
-from consensus.queries.architectures import is_foreign
+from consensus.queries.architectures import has_different_architecture
 from consensus.queries.durable_responses import explain_missing_writes
 from consensus.queries.stranded import suggest_kept_copy, suggest_recovery
 from consensus.queries.volume_groups import explain_held_failover, explain_outage, is_damaged, merge_policies
@@ -27,7 +27,7 @@ from runtime.volumes.mirrors.services import MirrorStatus
 _CLOCK_SLACK_S = 60.0
 
 
-class Choice(Struct, frozen=True):
+class PromotionChoice(Struct, frozen=True):
     """The mirror chosen for promotion, with its replication rounds and snapshots by volume.
 
     `promised_s` has the same meaning as in `MirrorStatus`.
@@ -62,7 +62,7 @@ def choose_copy(
     asked_s: float,
     wall_s: float,
     can_run: Callable[[str], bool],
-) -> Choice | str:
+) -> PromotionChoice | str:
     """Return the mirror that should replace the group's lost writer, or the reason why none qualifies.
 
     The writer's lease must have expired.
@@ -85,7 +85,7 @@ def choose_copy(
     statuses = (status for found in complete.values() for status in found.values())
     are_dated = all(-_CLOCK_SLACK_S <= wall_s - each.data_at_s <= each.age_s + _CLOCK_SLACK_S for each in statuses)
 
-    def rank(choice: Choice) -> tuple[bool, int, bool, float, float, str]:
+    def rank(choice: PromotionChoice) -> tuple[bool, int, bool, float, float, str]:
         # Rank by epoch first: a partitioned former writer may have sent later data, but from an abandoned history.
         promotion = choice.promotion
         epoch = min(status.epoch for status in complete[promotion.node_id].values())
@@ -115,7 +115,7 @@ def choose_copy(
     choices = [choice for choice in choices if choice.promotion.node_id not in damaged] or choices
     # Prefer newer data over capacity to run the apps: a handover can move the volumes to another node later.
     equals = [choice for choice in choices if choice.rounds == choices[0].rounds]
-    equals.sort(key=lambda choice: is_foreign(state, group.writer, choice.promotion.node_id))
+    equals.sort(key=lambda choice: has_different_architecture(state, group.writer, choice.promotion.node_id))
     return next((choice for choice in equals if can_run(choice.promotion.node_id)), equals[0])
 
 
@@ -123,13 +123,13 @@ def _explain_incomplete(group: VolumeGroup, node_id: str, found: Mapping[str, Mi
     if not found:
         return f"node {node_id} {'does not respond' if found is None else 'has none'}"
     name = next(name for name in group.volumes if group.keys[name] not in found)
-    command = f"`hivemind volume reset {in_command(name, group.namespace)}`"
+    command = f"`hivemind volume reset {format_for_command(name, group.namespace)}`"
     return f"node {node_id} lacks volume {short(name)}; after {command}, which starts it empty, the others can continue"
 
 
 def _make_choice(
     group: VolumeGroup, node_id: str, found: Mapping[str, MirrorStatus], leases: Leases, asked_s: float
-) -> Choice:
+) -> PromotionChoice:
     taken_s = asked_s - max(status.age_s for status in found.values())
     promised_s = max(-math.inf if status.promised_s is None else status.promised_s for status in found.values())
     if group.fence == "armed":
@@ -151,10 +151,12 @@ def _make_choice(
         most_lost_s=round(max(0.0, served_s - taken_s), 3),
     )
     snapshots = {name: status.snapshot for name, status in found.items() if status.snapshot}
-    return Choice(promotion, {name: status.round for name, status in found.items()}, promised_s, snapshots)
+    return PromotionChoice(promotion, {name: status.round for name, status in found.items()}, promised_s, snapshots)
 
 
-def _explain_unsafe(group: VolumeGroup, found: Mapping[str, MirrorStatus], choice: Choice, max_loss_s: float) -> str:
+def _explain_unsafe(
+    group: VolumeGroup, found: Mapping[str, MirrorStatus], choice: PromotionChoice, max_loss_s: float
+) -> str:
     if any(status.epoch != group.epoch for status in found.values()) or len(set(choice.rounds.values())) > 1:
         return "no replica has finished syncing since the volumes last moved or changed"
     if choice.promotion.lag_s > max_loss_s:
@@ -162,7 +164,7 @@ def _explain_unsafe(group: VolumeGroup, found: Mapping[str, MirrorStatus], choic
     return ""
 
 
-def describe_waiting(state: State, group: VolumeGroup, failover: Failover) -> str:
+def describe_blocked_failover(state: State, group: VolumeGroup, failover: Failover) -> str:
     """Return the alert message for a failover that is waiting for an operator."""
     name = merge_policies(state, group.volumes).volume
     cause = explain_outage(state, group) or "cannot find the data"
@@ -170,7 +172,9 @@ def describe_waiting(state: State, group: VolumeGroup, failover: Failover) -> st
         ways = suggest_kept_copy(state, state.volumes[name]), suggest_recovery(state, state.volumes[name])
         way = ", or ".join(filter(None, ways)) or "see `hivemind help lost-data`"
     else:
-        way = f"accept the loss of newer data with `hivemind volume promote {in_command(name, group.namespace)}`"
+        way = (
+            f"accept the loss of newer data with `hivemind volume promote {format_for_command(name, group.namespace)}`"
+        )
     return (
         f"node {group.writer}, which writes volume {short(name)}, {cause}, and no replica has taken over:"
         f" {failover.problem}. Bring that machine back, or {way}"

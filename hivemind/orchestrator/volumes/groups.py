@@ -16,13 +16,13 @@ from msgspec import Struct, field
 from consensus.commands import AnyCommand, ArrangeGroups
 from consensus.commands.volume_group import GroupPlan
 from consensus.model.alert import AlertKind
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import format_for_command, short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.setting import section_of
-from consensus.model.volume_group import LEAST_NODES_TO_FENCE, Mirror, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import MIN_NODES_TO_FENCE, Mirror, VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.copy_records import is_away, is_member
+from consensus.queries.copy_records import is_lost_or_removed, is_member
 from consensus.queries.volume_groups import (
     belongs_in_pool,
     can_have_pool,
@@ -41,11 +41,11 @@ from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.volumes import handovers
-from hivemind.orchestrator.volumes.durable_alerts import has_lone_copy
-from hivemind.orchestrator.volumes.hosts import Hosts
-from runtime.supervision.containment import contained
+from hivemind.orchestrator.volumes.durable_alerts import has_single_reachable_copy
+from hivemind.orchestrator.volumes.hosts import HostEvaluator
+from runtime.supervision.containment import catch_and_report
 
-_MOST_NAMED = 5
+_MAX_LISTED_VOLUMES = 5
 
 
 class Plan(Struct, kw_only=True):
@@ -62,7 +62,7 @@ class Plan(Struct, kw_only=True):
     due_at_s: float = math.inf
 
 
-def select_basis(state: State) -> dict[str, object]:
+def select_plan_inputs(state: State) -> dict[str, object]:
     """Return the state tables that planning depends on, by name."""
     own = "volume_policies", "volume_groups", "storage_pools"
     if not state.volume_policies and not state.volume_groups:
@@ -71,7 +71,7 @@ def select_basis(state: State) -> dict[str, object]:
     return state.select(*own, *data, "apps", "jobs", "task_ids_by_app", "nodes", "settings", "tenants")
 
 
-class Layout:
+class MountLayout:
     """A cache, for one `State`, of which volumes are mounted together and by which apps and jobs."""
 
     def __init__(self, state: State) -> None:
@@ -108,8 +108,8 @@ class Layout:
             specs += self._specs[name]
         return specs
 
-    def make_hosts(self, volumes: Sequence[str]) -> Hosts:
-        return Hosts(self._state, volumes, self.list_specs(volumes), self._reserved)
+    def make_hosts(self, volumes: Sequence[str]) -> HostEvaluator:
+        return HostEvaluator(self._state, volumes, self.list_specs(volumes), self._reserved)
 
 
 def make_plan(state: State, wall_s: float) -> Plan:
@@ -122,9 +122,9 @@ def make_plan(state: State, wall_s: float) -> Plan:
     planner = _Planner(state, wall_s)
     asking = (name for name, policy in state.volume_policies.items() if policy.needs_pool)
     for name in sorted({*asking, *state.group_by_volume}):
-        with contained(f"volume {name}"):
-            planner.look_at(name)
-            planner.look_at_companions(name)
+        with catch_and_report(f"volume {name}"):
+            planner.plan_volume(name)
+            planner.plan_companions(name)
     planner.merge_outages()
     return planner.plan
 
@@ -133,7 +133,7 @@ class _Planner:
     def __init__(self, state: State, wall_s: float) -> None:
         self._state = state
         self._wall_s = wall_s
-        self._layout = Layout(state)
+        self._layout = MountLayout(state)
         self._replace_after_s = section_of(state.settings, VolumeSettings).replace_after_s
         self._load = Counter(node_id for group in state.volume_groups.values() for node_id in group.mirror_ids)
         self._seen: set[str] = set()
@@ -141,23 +141,25 @@ class _Planner:
         """The mirrors that are down, by namespace and then by the volume that names the group."""
         self.plan = Plan()
 
-    def look_at_companions(self, volume: str) -> None:
+    def plan_companions(self, volume: str) -> None:
         """If `volume` has no data yet, plan the volumes that are mounted together with it.
 
         The first container of an empty volume waits until its other volumes are in the storage pool.
         """
         if not self._layout.list_together(volume):
             for name in sorted(self._layout.get_companions(volume)):
-                self.look_at(name)
+                self.plan_volume(name)
 
-    def look_at(self, volume: str) -> None:
+    def plan_volume(self, volume: str) -> None:
         if volume in self._seen:
             return
         sets, before = self._gather(volume)
         if not sets:
             return
         state, writer = self._state, str(self._state.volumes[volume].node_id)
-        if is_away(state, writer) or any(group.failover or has_lost_writer(state, group) for group in before):
+        if is_lost_or_removed(state, writer) or any(
+            group.failover or has_lost_writer(state, group) for group in before
+        ):
             return
         if moving := next((group for group in before if group.handover is not None), None):
             # Leave the group unchanged until the move ends, unless the move would separate an app's volumes.
@@ -168,14 +170,14 @@ class _Planner:
                 return
             sets = [tuple(moving.volumes)]
         plans = [plan for names in sets if (plan := self._plan_group(names, writer, before)) is not None]
-        if sorted(plans, key=_get_volumes) != sorted(map(_describe, before), key=_get_volumes):
+        if sorted(plans, key=_get_volumes) != sorted(map(_to_group_plan, before), key=_get_volumes):
             replaced = {group.id: group.epoch for group in before}
             self.plan.commands.append(ArrangeGroups(writer, replaced, tuple(plans)))
             return
         for group in before:
             hosts = self._layout.make_hosts(group.volumes)
             command, due_at_s = handovers.plan_begin(state, group, hosts, self._wall_s)
-            self.plan.commands += filter(None, (command, handovers.plan_room_note(state, group, hosts)))
+            self.plan.commands += filter(None, (command, handovers.plan_capacity_update(state, group, hosts)))
             self.plan.due_at_s = min(self.plan.due_at_s, due_at_s)
 
     def _gather(self, volume: str) -> tuple[list[tuple[str, ...]], list[VolumeGroup]]:
@@ -203,11 +205,11 @@ class _Planner:
         handover = next((group.handover for group in former if group.handover), None)
         outside = [name for name in volumes if not is_in_pool(state, name)]
         to_adopt = outside if policy.copies > 1 else [name for name in outside if belongs_in_pool(state, name)]
-        obstacle = self._explain_obstacle(volumes, writer, needs_move=bool(to_adopt))
+        obstacle = self._explain_blocker(volumes, writer, needs_move=bool(to_adopt))
         if obstacle and (policy.copies > 1 or to_adopt):
-            self._note_shortage(policy, obstacle)
+            self._record_shortage(policy, obstacle)
         elif policy.awaits_replica and policy.growth_problem:
-            self._note_delayed_growth(policy)
+            self._record_delayed_growth(policy)
         if obstacle and not former:
             return None
         hosts = self._layout.make_hosts(volumes)
@@ -216,18 +218,18 @@ class _Planner:
             mirrors.append(handover.to)
         if not obstacle:
             self._check_shortage(policy, mirrors, former)
-        if not mirrors and handover is None and (obstacle or not to_adopt) and not self._has_news(former):
+        if not mirrors and handover is None and (obstacle or not to_adopt) and not self._has_recent_failure(former):
             return None
         return GroupPlan(volumes, tuple(sorted(mirrors)), self._explain_unfenced(policy, volumes, mirrors, hosts))
 
-    def _has_news(self, former: Sequence[VolumeGroup]) -> bool:
+    def _has_recent_failure(self, former: Sequence[VolumeGroup]) -> bool:
         """Return whether a move failed so recently that a waiting client may still want to read the reason."""
         until_s = max((group.setback.at_s + handovers.RETRY_S for group in former if group.setback), default=0.0)
         if until_s > self._wall_s:
             self.plan.due_at_s = min(self.plan.due_at_s, until_s)
         return until_s > self._wall_s
 
-    def _explain_obstacle(self, volumes: Sequence[str], writer: str, *, needs_move: bool) -> str:
+    def _explain_blocker(self, volumes: Sequence[str], writer: str, *, needs_move: bool) -> str:
         places = {name: len(self._state.get_members(lookups.LIVE_COPIES_BY_VOLUME, name)) for name in volumes}
         if shared := next((name for name in volumes if places[name] > 1), None):
             return f"each node of a global app has its own data in volume {short(shared)}"
@@ -238,7 +240,9 @@ class _Planner:
 
     # -- mirrors
 
-    def _choose_mirrors(self, writer: str, wanted: int, former: Sequence[VolumeGroup], hosts: Hosts) -> list[str]:
+    def _choose_mirrors(
+        self, writer: str, wanted: int, former: Sequence[VolumeGroup], hosts: HostEvaluator
+    ) -> list[str]:
         nodes = self._state.nodes
         present = sorted({node_id for group in former for node_id in group.mirror_ids if node_id in nodes})
         # When groups are merged, a mirror counts as current only if it is current in all of them.
@@ -280,19 +284,19 @@ class _Planner:
 
     def _check_shortage(self, policy: VolumePolicy, mirrors: Sequence[str], former: Sequence[VolumeGroup]) -> None:
         setback = next((group.setback for group in former if group.setback and group.setback.reason == "pool"), None)
-        away = [each for each in mirrors if is_away(self._state, each)]
+        away = [each for each in mirrors if is_lost_or_removed(self._state, each)]
         if setback is not None:
-            self._note_shortage(policy, f"it could not be moved into the storage pool ({setback.problem})")
+            self._record_shortage(policy, f"it could not be moved into the storage pool ({setback.problem})")
         elif len(mirrors) - len(away) < policy.copies - 1:
             cause = "no other ready node supports a storage pool and can run its apps"
-            self._note_shortage(policy, f"node {', '.join(away)} is down" if away else cause)
+            self._record_shortage(policy, f"node {', '.join(away)} is down" if away else cause)
             if away:
                 self._outages[self._state.volumes[policy.volume].namespace][policy.volume] = away
 
     def merge_outages(self) -> None:
         """Merge the shortages caused by unreachable mirrors into at most one per namespace."""
         for namespace, down in self._outages.items():
-            names, has_other_alert = sorted(down), has_lone_copy(self._state, namespace)
+            names, has_other_alert = sorted(down), has_single_reachable_copy(self._state, namespace)
             if len(names) == 1 and not has_other_alert:
                 continue
             for name in names:
@@ -302,22 +306,22 @@ class _Planner:
             # Keep the existing alert's subject. Groups fail over one by one, and a new subject would notify receivers
             # again.
             subject = max(names, key=lambda name: AlertKind.COPY_MISSING.id_of(name) in self._state.alerts)
-            more = f" and {len(names) - _MOST_NAMED} more" if names[_MOST_NAMED:] else ""
+            more = f" and {len(names) - _MAX_LISTED_VOLUMES} more" if names[_MAX_LISTED_VOLUMES:] else ""
             nodes = sorted({node_id for away in down.values() for node_id in away})
             self.plan.shortages[subject] = (
-                f"volumes {', '.join(map(short, names[:_MOST_NAMED]))}{more} are missing a replica:"
+                f"volumes {', '.join(map(short, names[:_MAX_LISTED_VOLUMES]))}{more} are missing a replica:"
                 f" node {', '.join(nodes)} is down; see `hivemind volume ls -n {namespace}`"
             )
 
-    def _note_shortage(self, policy: VolumePolicy, cause: str) -> None:
+    def _record_shortage(self, policy: VolumePolicy, cause: str) -> None:
         volume = self._state.volumes[policy.volume]
         lack = f"has fewer than its {policy.copies} copies" if policy.copies > 1 else "is not in the storage pool"
-        command = f"hivemind volume inspect {in_command(volume.name, volume.namespace)}"
+        command = f"hivemind volume inspect {format_for_command(volume.name, volume.namespace)}"
         self.plan.shortages[volume.name] = f"volume {short(volume.name)} {lack}: {cause}; see `{command}`"
 
-    def _note_delayed_growth(self, policy: VolumePolicy) -> None:
+    def _record_delayed_growth(self, policy: VolumePolicy) -> None:
         volume = self._state.volumes[policy.volume]
-        update = f"hivemind volume update {in_command(volume.name, volume.namespace)} --copies"
+        update = f"hivemind volume update {format_for_command(volume.name, volume.namespace)} --copies"
         self.plan.shortages[volume.name] = (
             f"volume {short(volume.name)} did not get a replica automatically: {policy.growth_problem};"
             f" `{update} 2` requests one anyway, and `{update} 1` keeps a single copy"
@@ -326,7 +330,7 @@ class _Planner:
     # -- fences
 
     def _explain_unfenced(
-        self, policy: VolumePolicy, volumes: Sequence[str], mirrors: Sequence[str], hosts: Hosts
+        self, policy: VolumePolicy, volumes: Sequence[str], mirrors: Sequence[str], hosts: HostEvaluator
     ) -> str:
         state = self._state
         if policy.copies == 1 or not mirrors:
@@ -334,15 +338,15 @@ class _Planner:
         if policy.failover == "manual":
             return "its failover is set to manual"
         members = sum(node.status not in (NodeStatus.JOINING, NodeStatus.LEFT) for node in state.nodes.values())
-        if members < LEAST_NODES_TO_FENCE:
-            return f"the cluster has fewer than {LEAST_NODES_TO_FENCE} nodes"
-        if tie := hosts.explain_tied():
+        if members < MIN_NODES_TO_FENCE:
+            return f"the cluster has fewer than {MIN_NODES_TO_FENCE} nodes"
+        if tie := hosts.explain_pinned():
             return tie
         specs = self._layout.list_specs(volumes)
         return min((f"{short(spec.name)} {why}" for spec in specs if (why := explain_unfenceable(spec))), default="")
 
 
-def _describe(group: VolumeGroup) -> GroupPlan:
+def _to_group_plan(group: VolumeGroup) -> GroupPlan:
     unfenced = group.unfenced if group.fence == "off" else ""
     return GroupPlan(tuple(group.volumes), tuple(sorted(group.mirror_ids)), unfenced)
 

@@ -14,7 +14,7 @@ from consensus.commands import AddReplica, DelayReplica
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.node import Node
-from consensus.model.volume_group import LEAST_NODES_TO_FENCE
+from consensus.model.volume_group import MIN_NODES_TO_FENCE
 from consensus.queries.volume_groups import count_pool_hosts, find_zone, has_pools_for_failover, may_add_replica
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
@@ -23,11 +23,11 @@ from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
-from hivemind.orchestrator.volumes.groups import Layout
-from hivemind.orchestrator.volumes.hosts import Hosts
+from hivemind.orchestrator.volumes.groups import MountLayout
+from hivemind.orchestrator.volumes.hosts import HostEvaluator
 from runtime.peers.nodes import Nodes
-from runtime.supervision.containment import contained
-from runtime.volumes.gateway import POOL_ROOM, USAGE
+from runtime.supervision.containment import catch_and_report
+from runtime.volumes.gateway import POOL_CAPACITY, USAGE
 from runtime.volumes.results import VolumeError
 
 RETRY_S, _RETRY_FACTOR = 60.0, 50
@@ -70,7 +70,7 @@ class ReplicaGrowth:
         self._retry_at_s = {key: at_s for key, at_s in self._retry_at_s.items() if at_s > trio.current_time()}
         for name in _list_waiting(self._fsm.state):
             await trio.lowlevel.checkpoint()
-            with contained(f"volume {name}"):
+            with catch_and_report(f"volume {name}"):
                 problem = await self._try_adding(self._fsm.state, name)
                 policy = self._fsm.state.volume_policies.get(name)
                 if policy is not None and problem is not None and problem != policy.growth_problem:
@@ -81,15 +81,15 @@ class ReplicaGrowth:
 
         Return "" if there is no problem, and None if the decision has to wait.
         """
-        layout = Layout(state)
+        layout = MountLayout(state)
         volumes = layout.list_together(name) if name in state.volumes else ()
         if volumes[:1] != (name,) or not may_add_replica(state, volumes):
             return ""
         volume, hosts = state.volumes[name], layout.make_hosts(volumes)
-        if count_pool_hosts(state, volume.namespace) < LEAST_NODES_TO_FENCE or hosts.explain_tied():
+        if count_pool_hosts(state, volume.namespace) < MIN_NODES_TO_FENCE or hosts.explain_pinned():
             return ""
         ready = {key: node for key, node in sorted(state.nodes.items()) if node.schedulable}
-        if volume.node_id not in ready or len(ready) < LEAST_NODES_TO_FENCE:
+        if volume.node_id not in ready or len(ready) < MIN_NODES_TO_FENCE:
             return None
         for spec in layout.list_specs(volumes):
             if isinstance(spec, AppSpec) and spec.without_copy == "wait":
@@ -111,7 +111,7 @@ class ReplicaGrowth:
             self._retry_at_s[attempt] = began_s + max(RETRY_S, _RETRY_FACTOR * (trio.current_time() - began_s))
         return problem if len(idle) == len(targets) else None
 
-    async def _add(self, volumes: tuple[str, ...], writer: Node, targets: Sequence[Node], hosts: Hosts) -> str:
+    async def _add(self, volumes: tuple[str, ...], writer: Node, targets: Sequence[Node], hosts: HostEvaluator) -> str:
         """Add a mirror on the best target that has enough free space. Return "" on success, or else the reason."""
         try:
             usages = [await self._nodes.call(writer.id, USAGE, name) for name in volumes]
@@ -121,7 +121,7 @@ class ReplicaGrowth:
         problem, ranked = "no other node has enough free disk space", []
         for node in targets:
             try:
-                free = await self._nodes.call(node.id, POOL_ROOM, None)
+                free = await self._nodes.call(node.id, POOL_CAPACITY, None)
             except VolumeError as error:
                 problem = f"the free space of node {node.id} could not be measured ({error})"
                 continue

@@ -15,7 +15,7 @@ from consensus.log.features import WRITERS_STAY_UP
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.drain import count_available
 from consensus.queries.volume_groups import (
     belongs_in_pool,
@@ -29,15 +29,15 @@ from consensus.queries.volume_groups import (
 )
 from consensus.queries.volume_moves import follows_drain
 from consensus.store.state import State
-from hivemind.orchestrator.volumes.hosts import Hosts
+from hivemind.orchestrator.volumes.hosts import HostEvaluator
 
 RETRY_S = 60.0
 """Delay before a cancelled move is retried. Each attempt may briefly stop the apps."""
-_LOOK_S = 2.0
+_POLL_S = 2.0
 
 
 def plan_begin(
-    state: State, group: VolumeGroup, hosts: Hosts, wall_s: float
+    state: State, group: VolumeGroup, hosts: HostEvaluator, wall_s: float
 ) -> tuple[BeginHandover | DelayHandover | None, float]:
     """Return the command that starts a needed handover, if any, and the Unix time at which to check again.
 
@@ -62,9 +62,9 @@ def plan_begin(
         if problem := explain_unavailable(state, group) if targets else _explain_no_target(state, group, hosts):
             is_known = setback is not None and (setback.to, setback.problem) == ("", problem)
             # Poll, because replica health and node capacity change without triggering a new plan.
-            return None if is_known else DelayHandover(group.id, group.epoch, problem), wall_s + _LOOK_S
+            return None if is_known else DelayHandover(group.id, group.epoch, problem), wall_s + _POLL_S
         options = [BeginHandover(first, node_id, "drain") for node_id in targets]
-    elif _lacks_room_after_failover(state, group, hosts):
+    elif _lacks_capacity_after_failover(state, group, hosts):
         options = [BeginHandover(first, node_id, "move") for node_id in list_targets(state, group, hosts)]
     else:
         options = []
@@ -74,7 +74,7 @@ def plan_begin(
     return next(iter(options), None), math.inf
 
 
-def _lacks_room_after_failover(state: State, group: VolumeGroup, hosts: Hosts) -> bool:
+def _lacks_capacity_after_failover(state: State, group: VolumeGroup, hosts: HostEvaluator) -> bool:
     """Return whether a failover promoted a node that has the data but cannot start the group's apps."""
     if group.promotion is None or group.promotion.node_id != group.writer or list_placed_users(state, group):
         return False
@@ -83,7 +83,7 @@ def _lacks_room_after_failover(state: State, group: VolumeGroup, hosts: Hosts) -
     return is_awaited and (not writer.schedulable or bool(hosts.explain_unfit(writer)))
 
 
-def plan_room_note(state: State, group: VolumeGroup, hosts: Hosts) -> NoteRoom | None:
+def plan_capacity_update(state: State, group: VolumeGroup, hosts: HostEvaluator) -> NoteRoom | None:
     """Return a command that records whether the group's apps could start on another node, if that changed.
 
     This warns users before a failover happens.
@@ -95,7 +95,7 @@ def plan_room_note(state: State, group: VolumeGroup, hosts: Hosts) -> NoteRoom |
     return None if problem == group.no_room else NoteRoom(group.id, group.epoch, problem)
 
 
-def list_targets(state: State, group: VolumeGroup, hosts: Hosts) -> list[str]:
+def list_targets(state: State, group: VolumeGroup, hosts: HostEvaluator) -> list[str]:
     """Return the nodes that could become the writer now.
 
     These are the suitable mirrors, best first. If no mirror is suitable, return at most one other node.
@@ -117,7 +117,7 @@ def list_targets(state: State, group: VolumeGroup, hosts: Hosts) -> list[str]:
     return list(islice(others, 1))
 
 
-def list_free_hosts(state: State, group: VolumeGroup, hosts: Hosts) -> Iterator[Node]:
+def list_free_hosts(state: State, group: VolumeGroup, hosts: HostEvaluator) -> Iterator[Node]:
     """Yield the nodes that could receive an additional copy of the group now."""
     taken = (group.writer, *group.mirror_ids)
     for _, node in sorted(state.nodes.items()):
@@ -125,7 +125,7 @@ def list_free_hosts(state: State, group: VolumeGroup, hosts: Hosts) -> Iterator[
             yield node
 
 
-def _explain_no_target(state: State, group: VolumeGroup, hosts: Hosts) -> str:
+def _explain_no_target(state: State, group: VolumeGroup, hosts: HostEvaluator) -> str:
     mirrors = (state.nodes[each] for each in group.mirror_ids)
     nodes = (node for node in chain(mirrors, list_free_hosts(state, group, hosts)) if node.schedulable)
     reasons = filter(None, map(hosts.explain_unfit, nodes))
@@ -146,7 +146,7 @@ def explain_unavailable(state: State, group: VolumeGroup) -> str:
             and state.serves(task)
             and any(_stops_no_later(state, other, group) for other in list_task_groups(state, task))
         }
-        if count_available(state, app) - len(stopping) < app.spec.least_available:
+        if count_available(state, app) - len(stopping) < app.spec.min_available_count:
             return (
                 f"the move would leave app {short(name)} with fewer replicas than its min_available"
                 f" ({app.spec.min_available}); `hivemind volume move` moves it anyway"
@@ -166,7 +166,7 @@ def _stops_no_later(state: State, other: VolumeGroup, group: VolumeGroup) -> boo
     return other.id < group.id and is_leaving and follows_drain(state, other)
 
 
-def plan_cancel(state: State, group: VolumeGroup, hosts: Hosts, *, is_whole: bool) -> CancelHandover | None:
+def plan_cancel(state: State, group: VolumeGroup, hosts: HostEvaluator, *, is_whole: bool) -> CancelHandover | None:
     """Return a command that cancels the group's handover if it cannot finish or is no longer needed.
 
     `is_whole` is true if no app mounts the group's volumes together with volumes outside the group.
@@ -175,7 +175,7 @@ def plan_cancel(state: State, group: VolumeGroup, hosts: Hosts, *, is_whole: boo
     if handover is None:
         return None
     writer, to = state.nodes[group.writer], handover.to
-    if is_away(state, to):
+    if is_lost_or_removed(state, to):
         problem = f"node {to} is down"
     elif not is_whole:
         problem = "an app now mounts it together with another volume"

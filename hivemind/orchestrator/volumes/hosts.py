@@ -13,10 +13,10 @@ from consensus.model.node import Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.architectures import has_database, is_foreign
+from consensus.queries.architectures import has_database, has_different_architecture
 from consensus.queries.confinement import is_confined
 from consensus.queries.isolation_needs import needs_isolation
-from consensus.queries.volume_groups import can_have_pool, explain_spread
+from consensus.queries.volume_groups import can_have_pool, explain_per_node_data
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import Candidate, ReservedCache, millis
 from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports
@@ -29,17 +29,17 @@ from hivemind.orchestrator.scheduler.filters import (
     RunsImage,
     UnreadableAffinity,
     Untainted,
-    lasting_filters,
+    static_filters,
 )
 
-_FOR_DATA = (Untainted, BelongsTo, RunsImage, MatchesAffinity, UnreadableAffinity)
+_DATA_FILTERS = (Untainted, BelongsTo, RunsImage, MatchesAffinity, UnreadableAffinity)
 """Scheduler filters that also apply to an app's data.
 
 They express permanent constraints, such as the country in which the app must run.
 """
 
 
-class Hosts:
+class HostEvaluator:
     """Evaluates nodes as hosts for one volume group. `specs` are the apps and jobs that mount `volumes`."""
 
     def __init__(
@@ -62,7 +62,7 @@ class Hosts:
         The first element is true if the architecture differs and the group holds a database. The second is true
         whenever it differs.
         """
-        differs = is_foreign(self._state, self._state.volumes[min(self._volumes)].node_id, node_id)
+        differs = has_different_architecture(self._state, self._state.volumes[min(self._volumes)].node_id, node_id)
         return differs and has_database(self._state, self._volumes, self._specs), differs
 
     def may_hold(self, node: Node) -> bool:
@@ -70,17 +70,19 @@ class Hosts:
         if not can_have_pool(self._state, node.id) or not node.belongs_to(self._tenant):
             return False
         candidate = self._make_candidate(node)
-        return all(rule.check(candidate) for rules in self._filters for rule in rules if isinstance(rule, _FOR_DATA))
+        return all(
+            rule.check(candidate) for rules in self._filters for rule in rules if isinstance(rule, _DATA_FILTERS)
+        )
 
-    def explain_tied(self) -> str:
+    def explain_pinned(self) -> str:
         """Return why the group is pinned to its current writer regardless of capacity, or "" if it can move."""
         state = self._state
         if name := next((spec.name for spec in self._specs if spec.is_global), ""):
             return f"{short(name)} is a global app, so each node has data of its own"
-        directories = [self._find_directory(spec) for spec in self._specs if spec.name in state.apps]
-        return explain_spread(state, self._volumes, state.nodes) or min(directories, default="")
+        directories = [self._explain_host_path(spec) for spec in self._specs if spec.name in state.apps]
+        return explain_per_node_data(state, self._volumes, state.nodes) or min(directories, default="")
 
-    def _find_directory(self, spec: AppSpec) -> str:
+    def _explain_host_path(self, spec: AppSpec) -> str:
         """Return a message naming a host-path volume on the writer that the app needs, or "" if there is none."""
         writer = self._state.volumes[min(self._volumes)].node_id
         for mount in spec.all_volumes:
@@ -91,7 +93,7 @@ class Hosts:
 
     def explain_unfit(self, node: Node) -> str:
         """Return why the group's apps could not start on the node now, or "" if they could."""
-        if tie := self.explain_tied():
+        if tie := self.explain_pinned():
             return tie
         if not node.belongs_to(self._tenant):
             return f"node {node.id} is not available to the volume's tenant"
@@ -99,7 +101,7 @@ class Hosts:
         for spec, rules in zip(self._specs, self._filters, strict=True):
             app = self._state.apps.get(spec.name)
             if app is None or not spec.replicas:
-                rules = [rule for rule in rules if isinstance(rule, _FOR_DATA)]
+                rules = [rule for rule in rules if isinstance(rule, _DATA_FILTERS)]
             else:
                 resources = spec.all_resources
                 rules = [*rules, HasCpu(resources.cpu), HasMemory(resources.memory_bytes)]
@@ -135,4 +137,4 @@ def _list_filters(state: State, spec: AppSpec) -> list[Filter]:
         terms = parse_affinity(demand.node_affinity)
     except ValueError as error:
         terms = str(error)
-    return lasting_filters(demand, terms)
+    return static_filters(demand, terms)

@@ -25,8 +25,8 @@ from consensus.log.features import COMPARED_FAILOVERS, OBSERVED_DATABASES, WRITE
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.volume_group import Failover, VolumeGroup
 from consensus.queries import damage
-from consensus.queries.alerts import Problem, match_alerts
-from consensus.queries.copy_records import is_away
+from consensus.queries.alerts import Problem, reconcile_alerts
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.databases import list_confirmed_databases
 from consensus.queries.volume_groups import find_group, has_lost_writer, merge_policies
 from consensus.raft.errors import RaftError
@@ -36,10 +36,15 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
-from hivemind.orchestrator.term import LONGEST_WAIT_S, THREAD_FROM_SIZE
+from hivemind.orchestrator.term import MAX_WAIT_S, MIN_THREAD_PLAN_SIZE
 from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed
-from hivemind.orchestrator.volumes.failover import Choice, choose_copy, describe_waiting, select_complete
-from hivemind.orchestrator.volumes.groups import Layout, Plan, make_plan, select_basis
+from hivemind.orchestrator.volumes.failover import (
+    PromotionChoice,
+    choose_copy,
+    describe_blocked_failover,
+    select_complete,
+)
+from hivemind.orchestrator.volumes.groups import MountLayout, Plan, make_plan, select_plan_inputs
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.databases.services import WHOLE
 from runtime.peers.nodes import Nodes
@@ -49,13 +54,13 @@ from runtime.volumes.results import VolumeError, VolumeUnreachable
 
 log = structlog.get_logger()
 
-LOOK_AGAIN_S = 1.0
+RETRY_INTERVAL_S = 1.0
 """Delay after a failed proposal, and poll interval for the mirrors while a failover is waiting."""
-_LEAST_PAUSE_S = 0.05
+_MIN_PAUSE_S = 0.05
 _CONFIRM_S = 1.5
 
 
-class VolumeKeeper:
+class VolumeController:
     """Reconciles volume groups, runs failovers and grants writer leases.
 
     Runs on every node, but acts only on the leader. `proposer` must submit only to this node's Raft instance.
@@ -85,7 +90,7 @@ class VolumeKeeper:
             if safe_mode:
                 await trio.sleep_forever()
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(keep_running, "groups of volumes", partial(self._arrange, leases))
+                nursery.start_soon(keep_running, "groups of volumes", partial(self._reconcile_groups, leases))
                 nursery.start_soon(keep_running, "failovers of volumes", partial(self._watch_writers, leases))
         finally:
             self._leases = None
@@ -99,12 +104,12 @@ class VolumeKeeper:
                 raise VolumeUnreachable(
                     f"node {self._nodes.node_id} cannot confirm that it is the leader: {error}"
                 ) from error
-            await self._bound_lags(leases, request)
+            await self._commit_lag_bounds(leases, request)
         if leases is None or leases is not self._leases:
             raise VolumeUnreachable(f"node {self._nodes.node_id} is not the leader")
         return leases.grant(self._fsm.state, request.node_id, request.copies, trio.current_time())
 
-    async def _bound_lags(self, leases: Leases, request: LeaseRequest) -> None:
+    async def _commit_lag_bounds(self, leases: Leases, request: LeaseRequest) -> None:
         """Commit replication lag bounds that are valid for the requested leases.
 
         Raises `VolumeUnreachable` if the bounds cannot be committed.
@@ -123,24 +128,24 @@ class VolumeKeeper:
 
     # -- groups
 
-    async def _arrange(self, leases: Leases) -> None:
+    async def _reconcile_groups(self, leases: Leases) -> None:
         while True:
-            inputs, began_s = select_basis(self._fsm.state), trio.current_time()
+            inputs, began_s = select_plan_inputs(self._fsm.state), trio.current_time()
             commands, due_at_s = await self._plan(self._fsm.state, leases)
             # Under constant changes, planning may use at most a fifth of the time.
-            pause_s = max(_LEAST_PAUSE_S, 4 * (trio.current_time() - began_s))
+            pause_s = max(_MIN_PAUSE_S, 4 * (trio.current_time() - began_s))
             if not all([(await self._try(command)).is_accepted for command in commands]):
-                await trio.sleep(LOOK_AGAIN_S)
+                await trio.sleep(RETRY_INTERVAL_S)
                 continue
             left_s = due_at_s - self._wall_s()
-            with trio.move_on_after(math.inf if left_s == math.inf else min(LONGEST_WAIT_S, max(0.0, left_s))):
+            with trio.move_on_after(math.inf if left_s == math.inf else min(MAX_WAIT_S, max(0.0, left_s))):
                 await self._fsm.wait_for_change(**inputs)
             await trio.sleep(pause_s)
 
     async def _plan(self, state: State, leases: Leases) -> tuple[list[AnyCommand], float]:
         """Return the commands to propose, and the Unix time at which to plan again even if nothing changes."""
         leases.forget_deleted(state)
-        if len(state.apps) + len(state.tasks) < THREAD_FROM_SIZE or not state.volume_policies:
+        if len(state.apps) + len(state.tasks) < MIN_THREAD_PLAN_SIZE or not state.volume_policies:
             plan = make_plan(state, self._wall_s())
         else:
             plan = await trio.to_thread.run_sync(make_plan, state, self._wall_s(), abandon_on_cancel=True)
@@ -155,10 +160,10 @@ class VolumeKeeper:
         for group in state.volume_groups.values():
             if group.failover is not None and group.failover.problem:
                 name = merge_policies(state, group.volumes).volume
-                message = describe_waiting(state, group, group.failover)
+                message = describe_blocked_failover(state, group, group.failover)
                 problems[AlertKind.FAILOVER_WAITS, name] = Problem(Severity.CRITICAL, f"volume/{name}", message)
         for pool in state.storage_pools.values():
-            if pool.has_failed and not is_away(state, pool.node_id):
+            if pool.has_failed and not is_lost_or_removed(state, pool.node_id):
                 message = (
                     f"the storage pool of node {pool.node_id} has failed: {pool.problem}; run `hivemind doctor` on"
                     " that node"
@@ -170,7 +175,7 @@ class VolumeKeeper:
         kinds = AlertKind.COPY_MISSING, AlertKind.FAILOVER_WAITS, AlertKind.POOL_FAILED, AlertKind.RESPONSES_UNCONFIRMED
         problems.update((key, problem) for key, problem, _ in damage.list_recent_damage(state, self._wall_s()))
         problems.update(damage.list_problems(state))
-        return match_alerts(state, (*kinds, *damage.KINDS), problems, self._wall_s())
+        return reconcile_alerts(state, (*kinds, *damage.KINDS), problems, self._wall_s())
 
     # -- failovers
 
@@ -197,7 +202,7 @@ class VolumeKeeper:
                 return
             # If only the daemon was killed, it can renew its lease until the last one expires, so its apps keep
             # running.
-            waits = group.fence != "off" and (failover is not None or is_away(state, group.writer))
+            waits = group.fence != "off" and (failover is not None or is_lost_or_removed(state, group.writer))
             until_s = leases.compute_end_s(group) if waits else -math.inf
             if failover is not None and not is_lost:
                 await self._try(CancelFailover(group.id, failover.id))
@@ -206,24 +211,26 @@ class VolumeKeeper:
                     await self._try(BeginFailover(group.id, group.epoch))
                 else:
                     await self._promote(state, group, failover, leases)
-            with trio.move_on_at(until_s if until_s > trio.current_time() else trio.current_time() + LOOK_AGAIN_S):
+            with trio.move_on_at(until_s if until_s > trio.current_time() else trio.current_time() + RETRY_INTERVAL_S):
                 await self._fsm.wait_for_change(**_select_writers(state))
 
     async def _promote(self, state: State, group: VolumeGroup, failover: Failover, leases: Leases) -> None:
-        asked_s, answers = trio.current_time(), await self._ask_mirrors(state, group)
+        asked_s, answers = trio.current_time(), await self._query_mirrors(state, group)
 
         def can_run(node_id: str) -> bool:
-            return not Layout(state).make_hosts(group.volumes).explain_unfit(state.nodes[node_id])
+            return not MountLayout(state).make_hosts(group.volumes).explain_unfit(state.nodes[node_id])
 
         choice = choose_copy(state, group, answers, leases, asked_s=asked_s, wall_s=self._wall_s(), can_run=can_run)
-        if isinstance(choice, Choice) and choice.promised_s > 0:
+        if isinstance(choice, PromotionChoice) and choice.promised_s > 0:
             return
-        problem = await self._take_over(state, group, failover, choice) if isinstance(choice, Choice) else choice
+        problem = (
+            await self._take_over(state, group, failover, choice) if isinstance(choice, PromotionChoice) else choice
+        )
         lacks_copy = state.feature_level >= WRITERS_STAY_UP and not select_complete(group, answers)
         if problem and ((problem, lacks_copy) != (failover.problem, failover.lacks_copy) or failover.ordered):
             await self._try(DelayFailover(group.id, failover.id, failover.ordered, problem, lacks_copy))
 
-    async def _ask_mirrors(self, state: State, group: VolumeGroup) -> dict[str, dict[str, MirrorStatus]]:
+    async def _query_mirrors(self, state: State, group: VolumeGroup) -> dict[str, dict[str, MirrorStatus]]:
         answers: dict[str, dict[str, MirrorStatus]] = {}
 
         async def ask(node_id: str) -> None:
@@ -234,11 +241,11 @@ class VolumeKeeper:
 
         async with trio.open_nursery() as nursery:
             for node_id in group.mirror_ids:
-                if not is_away(state, node_id):
+                if not is_lost_or_removed(state, node_id):
                     nursery.start_soon(ask, node_id)
         return answers
 
-    async def _take_over(self, state: State, group: VolumeGroup, failover: Failover, choice: Choice) -> str:
+    async def _take_over(self, state: State, group: VolumeGroup, failover: Failover, choice: PromotionChoice) -> str:
         """Promote the chosen mirror to writer. Return why its node could not be prepared, or ""."""
         node_id = choice.promotion.node_id
         guarded = failover.id if state.feature_level >= WRITERS_STAY_UP else 0
@@ -247,7 +254,7 @@ class VolumeKeeper:
             engine_names = await self._nodes.call(node_id, PREPARE, request)
         except VolumeError as error:
             return f"the replica on node {node_id} cannot be used ({error})"
-        whole = await self._ask_lossless(state, group, choice) if failover.ordered else ()
+        whole = await self._query_lossless_databases(state, group, choice) if failover.ordered else ()
         snapshots = choice.snapshots if state.feature_level >= COMPARED_FAILOVERS else {}
         finish = FinishFailover(
             group.id, failover.id, failover.ordered, engine_names, choice.promotion, whole, snapshots
@@ -256,7 +263,9 @@ class VolumeKeeper:
             log.warning("volume_failed_over", volumes=group.volumes, node=node_id, lag_s=choice.promotion.lag_s)
         return ""
 
-    async def _ask_lossless(self, state: State, group: VolumeGroup, choice: Choice) -> tuple[str, ...]:
+    async def _query_lossless_databases(
+        self, state: State, group: VolumeGroup, choice: PromotionChoice
+    ) -> tuple[str, ...]:
         """Return the databases that lose no commits if the chosen mirror is promoted.
 
         In a manually requested failover, a mirror is promoted even if it lacks a database's WAL.

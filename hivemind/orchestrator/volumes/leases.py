@@ -17,7 +17,7 @@ from consensus.queries.copy_records import find_live_copy
 from consensus.queries.volume_groups import find_group, merge_policies
 from consensus.store.state import State
 
-_CALM_S = 10.0
+_LOW_LAG_PERIOD_S = 10.0
 """How long replication lag must stay low before a lag bound is recorded.
 
 This prevents a delayed request from setting a bound, and avoids a Raft entry for every slow replication round.
@@ -40,7 +40,11 @@ class Leases:
         max_loss_s, before = merge_policies(state, group.volumes).max_loss_s, self._low_since_s.get(group.id, {})
         low = (each for each in group.mirror_ids if lags.get(each, math.inf) + RENEW_S <= max_loss_s)
         self._low_since_s[group.id] = since_s = {each: before.get(each, now_s) for each in low}
-        return {each: max_loss_s for each in since_s if each in group.lag_bounds or now_s - since_s[each] >= _CALM_S}
+        return {
+            each: max_loss_s
+            for each in since_s
+            if each in group.lag_bounds or now_s - since_s[each] >= _LOW_LAG_PERIOD_S
+        }
 
     def grant(self, state: State, node_id: str, copies: Mapping[str, str], now_s: float) -> dict[str, float]:
         """Grant leases for the copies that may keep serving, and return the durations in seconds by engine name.

@@ -30,18 +30,18 @@ Service = dict[str, Any]
 VOLUMES = "volumes"
 _PROFILE = "manual"
 _FIRST_PORT = 8080
-_SAME_KEYS = (
+_PASSTHROUGH_FIELDS = (
     "working_dir", "user", "read_only", "cap_add", "cap_drop", "privileged", "security_opt", "devices", "ulimits",
     "pids_limit", "cpuset", "oom_score_adj", "stdin_open", "init", "stop_signal", "hostname", "extra_hosts", "dns",
     "dns_search", "dns_opt", "sysctls", "network_mode", "pid", "ipc",
 )  # fmt: skip
-_TRANSLATED = (
+_TRANSLATED_FIELDS = (
     "name", "namespace", "image", "image_digest", "entrypoint", "command", "args", "env", "env_fields", "resources",
     "volumes", "binds", "scratch", "anonymous_volumes", "secrets", "configs", "group_add", "fs_group", "shm_size",
     "memswap_limit", "health_check", "stop_grace_period", "restart", "depends_on", "ports", "routes", "service",
     "aliases", "networks", "internal", "init_containers", "sidecars", "replicas",
 )  # fmt: skip
-_ONLY_IN_CLUSTERS = (
+_CLUSTER_ONLY_FIELDS = (
     "labels", "image_architectures", "resolve_image", "pull_policy", "node_affinity", "tolerations", "spread",
     "service_affinity", "priority_class", "keep_lost", "mode", "drain_timeout", "min_available", "reschedule_after",
     "update_strategy", "rebalance", "autoscale", "image_volumes", "endpoint_mode", "virtual_services", "image_updates",
@@ -177,10 +177,10 @@ class ComposeProject:
         for key, words in zip(("entrypoint", "command"), command_line(container), strict=True):
             if words is not None:
                 service[key] = [*map(expand, words)]
-        given = _map_given(container)
-        service |= {key: msgspec.to_builtins(given[key]) for key in _SAME_KEYS if key in given}
+        given = _get_non_default_fields(container)
+        service |= {key: msgspec.to_builtins(given[key]) for key in _PASSTHROUGH_FIELDS if key in given}
         service |= {key: memory_bytes(given[key]) for key in ("shm_size", "memswap_limit") if key in given}
-        lost = sorted(given.keys() - {*_SAME_KEYS, *_TRANSLATED, *_ONLY_IN_CLUSTERS})
+        lost = sorted(given.keys() - {*_PASSTHROUGH_FIELDS, *_TRANSLATED_FIELDS, *_CLUSTER_ONLY_FIELDS})
         lost += [f"the variable {key}" for key in container.env_fields if key not in facts]
         if (check := container.health_check) is not None and check.command is not None:
             test = ["CMD-SHELL", check.command] if isinstance(check.command, str) else ["CMD", *check.command]
@@ -278,7 +278,7 @@ def _plan_networks(specs: Collection[AppSpec]) -> dict[str, Service]:
     return networks
 
 
-def _map_given(container: Container) -> dict[str, Any]:
+def _get_non_default_fields(container: Container) -> dict[str, Any]:
     """Return the fields that differ from their defaults."""
     default = type(container)(name="", image="")
     return {key: value for key, value in msgspec.structs.asdict(container).items() if value != getattr(default, key)}

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import trio
 
-from consensus.model.namespace import word
+from consensus.model.namespace import flatten_reference
 from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, find_time_limit
-from hivemind.recovery.export.location import Passphrase, reading
+from hivemind.recovery.export.location import Passphrase, translate_read_errors
 from hivemind.recovery.export.point import ExportError, Point, Summary
 from hivemind.recovery.export.stacks import StackPoint
 from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, read_scheduled
@@ -31,17 +31,17 @@ from runtime.volumes.backups.increments import DATA_FOLDER
 from runtime.volumes.backups.location import DirectoryLocation, Location
 from runtime.volumes.backups.names import (
     BackupName,
-    backups_of,
-    explain_doubt,
-    list_candidates,
+    explain_ambiguity,
+    list_restore_candidates,
     measure_backups,
     parse_name,
+    select_volume_backups,
 )
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.stored_pieces import read_stored
 
-_SHOWN_NAMES = 10
-_LAST_SECOND = 253_402_300_799
+_MAX_SHOWN_NAMES = 10
+_MAX_UNIX_TIME_S = 253_402_300_799
 """The Unix time of the last second of the year 9999."""
 
 
@@ -64,7 +64,7 @@ async def find_points(
     except StoreError as error:
         problems.append(str(error))
     for folder in folders:
-        if name is None or word(name) == (folder or location.name):
+        if name is None or flatten_reference(name) == (folder or location.name):
             try:
                 points += await _find_in_folder(location, folder, passphrase)
             except StoreError as error:
@@ -138,7 +138,9 @@ async def _find_stack_wal(
 async def _find_in_folder(location: Location, folder: str, passphrase: Passphrase) -> list[Point]:
     sizes = await _list_sizes(location.open(folder))
     volumes = {name.volume for text in sizes if (name := parse_name(text)) is not None}
-    by_volume = sorted((backups_of(volume, sizes) for volume in volumes), key=lambda names: -names[0].began_s)
+    by_volume = sorted(
+        (select_volume_backups(volume, sizes) for volume in volumes), key=lambda names: -names[0].began_s
+    )
     if not by_volume:
         return []
     schedule, _, namespace = (folder or location.name).partition("-IN-")
@@ -159,7 +161,7 @@ async def _find_in_folder(location: Location, folder: str, passphrase: Passphras
         points[name.text] = (DumpPoint if name.dump else FilesPoint)(
             summary, partial(read_scheduled, summary, location, folder, passphrase)
         )
-    points[names[0].text].doubt = explain_doubt(list_candidates(stored, names[0].dump))
+    points[names[0].text].doubt = explain_ambiguity(list_restore_candidates(stored, names[0].dump))
     wal = location.open(folder, WAL)
     return [*points.values(), *_find_wal(wal, await _list_sizes(wal), names, points, passphrase)]
 
@@ -176,7 +178,7 @@ def _find_wal(
     chains = [chain for history in catalog.histories for chain in catalog.list_chains(history)]
     for chain in sorted(chains, key=lambda chain: -chain.until_ms):
         base, history = backups[chain.backup], chain.base.history
-        if isinstance(base, FilesPoint) and chain.until_ms and chain.seconds[1] <= _LAST_SECOND:
+        if isinstance(base, FilesPoint) and chain.until_ms and chain.seconds[1] <= _MAX_UNIX_TIME_S:
             summary = Summary(
                 name=base.summary.name,
                 kind="wal",
@@ -206,7 +208,7 @@ async def find_in_file(path: Path, passphrase: Passphrase) -> Point:
         async with read_stored(store, path.name, secret) as pieces:
             return await anext(pieces, b"")
 
-    with reading(path.name):
+    with translate_read_errors(path.name):
         start = await read_start(None)
         if encrypted := start.startswith(sealing.MAGIC):
             start = await read_start(await passphrase.match(store, path.name))
@@ -246,10 +248,10 @@ def choose_point(points: Sequence[Point], wanted: str | None) -> Point:
     wanted = None if wanted == "latest" else wanted
     points = select_points(points, wanted)
     if len(names := sorted({each.summary.name for each in points})) > 1:
-        raise ExportError(f"NAME: expected one of {', '.join(names[:_SHOWN_NAMES])}")
+        raise ExportError(f"NAME: expected one of {', '.join(names[:_MAX_SHOWN_NAMES])}")
     if wanted is None and points[0].doubt:
         raise ExportError(f"choose a recovery point with --point: {points[0].doubt}")
     if wanted is not None and len(points) > 1:
-        shown = ", ".join(each.summary.point for each in points[:_SHOWN_NAMES])
+        shown = ", ".join(each.summary.point for each in points[:_MAX_SHOWN_NAMES])
         raise ExportError(f"--point: {wanted!r} matches {len(points)} recovery points: {shown}")
     return (select_points(points, "latest") if wanted is None else points)[0]

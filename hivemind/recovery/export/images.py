@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing
 from pathlib import Path
 
-from consensus.model.cluster_image import found_version, tagged
+from consensus.model.cluster_image import find_image_version, tagged
 from consensus.model.image import digest_in
 from consensus.model.stack_contents import StackContents
 from hivemind.recovery.export.outputs import create_file
@@ -17,9 +17,9 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.backups.repository.names import name_blob
 from runtime.backups.repository.repository import Repository
-from runtime.registry.manifests import Manifest, ManifestInvalid, parsed
+from runtime.registry.manifests import Manifest, ManifestInvalid, parse_manifest
 
-_MOST_MANIFEST_BYTES = 4 << 20
+_MAX_MANIFEST_BYTES = 4 << 20
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
@@ -35,7 +35,7 @@ class StoredImages:
     async def find(self, contents: StackContents, image: str) -> Manifest | None:
         """Return an image's manifest, preferring this machine's architecture, or None for an external image."""
         if digest_in(image):
-            version = found_version(iter(contents.images), image)
+            version = find_image_version(iter(contents.images), image)
         else:
             version = next((row.current for row in contents.images if row.name == tagged(image)), None)
         if version is None:
@@ -54,9 +54,9 @@ class StoredImages:
             async with self.read(digest) as pieces:
                 async for piece in pieces:
                     data += piece
-                    if len(data) > _MOST_MANIFEST_BYTES:
+                    if len(data) > _MAX_MANIFEST_BYTES:
                         raise ManifestInvalid("it is too large")
-            return parsed(bytes(data))
+            return parse_manifest(bytes(data))
         except ManifestInvalid as error:
             raise RepositoryDamaged(f"image manifest {digest} is damaged: {error}") from error
 

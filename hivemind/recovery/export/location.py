@@ -61,7 +61,7 @@ class Passphrase:
 
 
 @contextmanager
-def reading(name: str) -> Iterator[None]:
+def translate_read_errors(name: str) -> Iterator[None]:
     """Translate storage errors and corruption errors in the block to ExportError."""
     try:
         yield

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from consensus.durable import open_private_file
-from hivemind.recovery.export.point import ExportError, FileFacts, Write
+from hivemind.recovery.export.point import ExportError, FileMetadata, Write
 
 
 def refuse_existing(path: Path) -> None:
@@ -28,7 +28,7 @@ def create_file(path: Path) -> Iterator[Write]:
         refuse_existing(path)
 
 
-def set_metadata(path: Path, facts: FileFacts) -> None:
+def set_metadata(path: Path, facts: FileMetadata) -> None:
     """Apply a file's saved mode, owner and mtime.
 
     As in an exported directory, setuid and setgid bits are dropped, and the owner is set only when running as root.

@@ -35,7 +35,7 @@ class Summary(Struct, frozen=True, kw_only=True):
     size_bytes: int
 
 
-class FileFacts(Struct, frozen=True):
+class FileMetadata(Struct, frozen=True):
     """The metadata that an exported file keeps. `mtime_ns` is None if the backup does not record it."""
 
     mode: int
@@ -78,7 +78,7 @@ class Point(ABC):
         """Pass the path of each file to `show`."""
 
     @abstractmethod
-    async def copy_file(self, path: str, write: Write) -> FileFacts | None:
+    async def copy_file(self, path: str, write: Write) -> FileMetadata | None:
         """Pass the contents of the file at `path` to `write`, and return its metadata, if any."""
 
     @abstractmethod

@@ -25,9 +25,9 @@ from consensus.model.recovery_point import RecoveryPoint, SavedImage, VolumeEntr
 from consensus.model.stack_contents import StackContents, decode_contents
 from hivemind.recovery.export.compose import VOLUMES, ComposeProject, ProjectFile
 from hivemind.recovery.export.images import StoredImages, list_blobs
-from hivemind.recovery.export.location import reading
+from hivemind.recovery.export.location import translate_read_errors
 from hivemind.recovery.export.outputs import create_directory, create_file
-from hivemind.recovery.export.point import ExportError, FileFacts, Point, Summary, Write
+from hivemind.recovery.export.point import ExportError, FileMetadata, Point, Summary, Write
 from hivemind.recovery.export.restic_script import SCRIPT, build_script
 from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, normalize_path
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
@@ -35,14 +35,14 @@ from runtime.backups.repository.repository import CONTENTS_FILE, Repository
 from runtime.registry.manifests import Manifest
 from runtime.volumes.backups.commands import build_environment, build_preset_command
 
-_DUMPS, _HOST_PATHS, _IMAGES, _LOAD = "dumps", "host-paths", "images", "load.sh"
+_DUMPS, _HOST_PATHS, _IMAGES, _LOAD_SCRIPT = "dumps", "host-paths", "images", "load.sh"
 _REGISTRY_IMAGES = "registry-images"
 _WITHOUT_REGISTRY = (
     f"If a registry lacks an image, run `tar -C {_REGISTRY_IMAGES} -cf - . | docker load`, and remove the digest from"
     " its name in compose.yaml."
 )
 _SUFFIXES = {"postgres": "sql", "mysql": "sql", "redis": "rdb"}
-_LOAD_START = """#!/bin/sh
+_LOAD_SCRIPT_HEADER = """#!/bin/sh
 # Loads the images and database dumps. Run it once, before the first `docker compose up`.
 set -eu
 cd "$(dirname "$0")"
@@ -54,7 +54,7 @@ fi
 unset COMPOSE_FILE COMPOSE_PROJECT_NAME"""
 
 
-class _Plan(Struct):
+class _ExportPlan(Struct):
     """The contents of an export. `parts` and `files` are keyed by relative path, and `images` by tag."""
 
     parts: dict[str, FilesPoint | DumpPoint]
@@ -111,7 +111,7 @@ class StackPoint(Point):
     async def verify(self) -> None:
         for part in (await self._plan()).parts.values():
             await part.verify()
-        with reading(self._point.id):
+        with translate_read_errors(self._point.id):
             for digest in sorted(self._point.image_blobs):
                 await self._images.copy(digest, lambda _: None)
             await self._repository.check_for_restic(self._point)
@@ -129,14 +129,14 @@ class StackPoint(Point):
             else:
                 await part.list_files(partial(lambda folder, name: show(f"{folder}/{name}"), path))
 
-    async def copy_file(self, path: str, write: Write) -> FileFacts | None:
+    async def copy_file(self, path: str, write: Write) -> FileMetadata | None:
         path, parts = normalize_path(path), self._open_volumes()
         top = "/".join(path.split("/")[:2])
         # Skip planning for volume data, so that it stays readable even if the specs are damaged.
-        plan = _Plan(parts, []) if top in parts else await self._plan()
+        plan = _ExportPlan(parts, []) if top in parts else await self._plan()
         if (file := plan.files.get(path)) is not None:
             write(file.content)
-            return FileFacts(file.mode, file.uid, file.gid)
+            return FileMetadata(file.mode, file.uid, file.gid)
         if path in plan.parts:
             await plan.parts[path].copy_all(write)
             return None
@@ -173,14 +173,18 @@ class StackPoint(Point):
             plan.notes.append("All files belong to you. Export as root to keep their owners, which most images need.")
         if not plan.files:
             return plan.notes
-        steps = [f"cd {shlex.quote(str(destination))}", *[f"./{_LOAD}"] * (_LOAD in plan.files), "docker compose up -d"]
+        steps = [
+            f"cd {shlex.quote(str(destination))}",
+            *[f"./{_LOAD_SCRIPT}"] * (_LOAD_SCRIPT in plan.files),
+            "docker compose up -d",
+        ]
         return [*plan.notes, f"The project contains secrets in plain text. To start it: {' && '.join(steps)}"]
 
     @contextmanager
-    def _skip_damaged(self, plan: _Plan, path: str) -> Iterator[None]:
+    def _skip_damaged(self, plan: _ExportPlan, path: str) -> Iterator[None]:
         """When salvaging, skip a part of the export that is entirely damaged, instead of raising ExportError."""
         try:
-            with reading(self._point.id):
+            with translate_read_errors(self._point.id):
                 yield
         except ExportError as error:
             if not self.salvages or not isinstance(error.__cause__, RepositoryDamaged):
@@ -197,7 +201,7 @@ class StackPoint(Point):
         notes = [f"restic does not have the image {tag}: build it again with this tag." for tag in plan.images]
         folders = sorted(plan.parts.keys() - entries.keys())
         notes += (f"restic does not have the folder {path}: copy it from the stack's source." for path in folders)
-        steps = [*[f"./{_LOAD}"] * (_LOAD in plan.files), "docker compose up -d"]
+        steps = [*[f"./{_LOAD_SCRIPT}"] * (_LOAD_SCRIPT in plan.files), "docker compose up -d"]
         notes.append(f"To start the project, run this in its directory: {' && '.join(steps)}")
         script = build_script(self._point, entries, plan.files, plan.sub_paths, [*plan.notes, *notes])
         return {path: file.content for path, file in plan.files.items()} | {SCRIPT: script}
@@ -223,7 +227,7 @@ class StackPoint(Point):
     def _open_volumes(self) -> dict[str, FilesPoint | DumpPoint]:
         return {path: self.open_volume(entry) for path, entry in self._map_entries().items()}
 
-    async def _plan(self, data: bytes | None = None, *, loads_images: bool = True) -> _Plan:
+    async def _plan(self, data: bytes | None = None, *, loads_images: bool = True) -> _ExportPlan:
         """Plan the export.
 
         `data` holds the encoded specs and secrets, which by default are read from the repository.
@@ -238,12 +242,12 @@ class StackPoint(Point):
                 notes.append(f"{each.title[0].upper()}{each.title[1:]} was copied while in use.")
             if each.host_path:
                 notes.append(f"The project mounts the host path {each.host_path}: copy it there from {path}.")
-        plan = _Plan(self._open_volumes(), notes)
+        plan = _ExportPlan(self._open_volumes(), notes)
         with self._skip_damaged(plan, "compose.yaml"):
             data = data or await self._repository.read_contents(point, salvages=self.salvages)
         if data is None:
             return plan
-        with reading(point.id):
+        with translate_read_errors(point.id):
             contents = await trio.to_thread.run_sync(decode_contents, data)
             tags = await self._add_images(plan, contents, name)
             filled = [path.removeprefix(f"{VOLUMES}/") for path in plan.parts if path.startswith(f"{VOLUMES}/")]
@@ -255,10 +259,12 @@ class StackPoint(Point):
         plan.sub_paths = project.sub_paths
         steps = [f"tar -C {_IMAGES} -cf - . | docker load"] if plan.images and loads_images else []
         if steps := [*steps, *self._add_load_steps(plan, contents)]:
-            plan.files[_LOAD] = ProjectFile("\n".join([_LOAD_START, *steps, "touch .loaded\n"]).encode(), 0o700)
+            plan.files[_LOAD_SCRIPT] = ProjectFile(
+                "\n".join([_LOAD_SCRIPT_HEADER, *steps, "touch .loaded\n"]).encode(), 0o700
+            )
         return plan
 
-    async def _add_images(self, plan: _Plan, contents: StackContents, project: str) -> dict[str, str]:
+    async def _add_images(self, plan: _ExportPlan, contents: StackContents, project: str) -> dict[str, str]:
         """Add the cluster-hosted images and the project's folders to `plan`, and return each image's new tag."""
 
         async def find(image: str) -> Manifest | None:
@@ -281,7 +287,7 @@ class StackPoint(Point):
                 plan.parts[f"{VOLUMES}/{name}"] = FilesPoint(self.summary, archive)
         return tags
 
-    def _add_load_steps(self, plan: _Plan, contents: StackContents) -> Iterator[str]:
+    def _add_load_steps(self, plan: _ExportPlan, contents: StackContents) -> Iterator[str]:
         """Yield the shell commands that load the database dumps, and add the scripts that they need to `plan`."""
         loaded = set()
         for path, entry in sorted(self._map_entries().items()):

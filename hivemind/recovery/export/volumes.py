@@ -13,12 +13,12 @@ from typing import IO, TypeVar, cast
 
 import trio
 
-from hivemind.recovery.export.location import Passphrase, reading
+from hivemind.recovery.export.location import Passphrase, translate_read_errors
 from hivemind.recovery.export.outputs import create_directory, create_file
-from hivemind.recovery.export.point import ExportError, FileFacts, Point, Summary, Write
+from hivemind.recovery.export.point import ExportError, FileMetadata, Point, Summary, Write
 from runtime.volumes.archive import (
-    PIECE_BYTES,
-    Peekable,
+    CHUNK_BYTES,
+    PeekableReader,
     check_archive,
     open_decompressor,
     read_archive,
@@ -31,12 +31,12 @@ from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.names import parse_name
 from runtime.volumes.backups.stored_pieces import read_stored
 from runtime.volumes.tar_reader import find_time_ns
-from runtime.volumes.tar_writer import ATTRIBUTE
+from runtime.volumes.tar_writer import XATTR_PAX_PREFIX
 from runtime.volumes.thread_streams import ThreadReader
 
 T = TypeVar("T")
 DUMP_FILE = "dump"
-_PRIVILEGED_ATTRIBUTES = (f"{ATTRIBUTE}security.", f"{ATTRIBUTE}trusted.")
+_PRIVILEGED_ATTRIBUTES = (f"{XATTR_PAX_PREFIX}security.", f"{XATTR_PAX_PREFIX}trusted.")
 
 
 @asynccontextmanager
@@ -73,7 +73,7 @@ class _StoredPoint(Point):
 
     async def _read(self, use: Callable[[IO[bytes]], T], only: str = "") -> T:
         """Call `use` in a worker thread with a file object for the compressed contents."""
-        with reading(self.summary.point):
+        with translate_read_errors(self.summary.point):
             async with self._open_part(only) if only and self._open_part else self._open() as pieces:
                 return await trio.to_thread.run_sync(use, cast(IO[bytes], ThreadReader(pieces)))
 
@@ -113,13 +113,13 @@ class FilesPoint(_StoredPoint):
     async def list_files(self, show: Callable[[str], object]) -> None:
         def walk(packed: IO[bytes]) -> None:
             with translate_archive_errors():
-                for _, member in walk_archive(open_decompressor(Peekable(packed))):
+                for _, member in walk_archive(open_decompressor(PeekableReader(packed))):
                     if path := normalize_path(member.name):
                         show(f"{path}/" if member.isdir() else path)
 
         await self._read(walk)
 
-    async def copy_file(self, path: str, write: Write) -> FileFacts:
+    async def copy_file(self, path: str, write: Write) -> FileMetadata:
         member = await self._read(partial(_copy_member, path=normalize_path(path), write=write), normalize_path(path))
         if member is not None and member.islnk():
             # A hard link's contents are stored under the file's first name, earlier in the stream, so read it again.
@@ -129,12 +129,12 @@ class FilesPoint(_StoredPoint):
         if not member.isreg():
             kind = f"a link to {member.linkname!r}" if member.linkname else "a directory or a special file"
             raise ExportError(f"--file: expected a regular file, and {path!r} is {kind}")
-        return FileFacts(member.mode, member.uid, member.gid, find_time_ns(member))
+        return FileMetadata(member.mode, member.uid, member.gid, find_time_ns(member))
 
     async def copy_all(self, write: Write) -> None:
         def copy(packed: IO[bytes]) -> None:
             with translate_archive_errors():
-                for _ in walk_archive(cast(IO[bytes], _Tee(open_decompressor(Peekable(packed)), write))):
+                for _ in walk_archive(cast(IO[bytes], _Tee(open_decompressor(PeekableReader(packed)), write))):
                     pass
 
         await self._read(copy)
@@ -177,10 +177,10 @@ def _copy_member(packed: IO[bytes], path: str, write: Write) -> tarfile.TarInfo 
     """Return the first archive member at `path`. If it is a regular file, pass its contents to `write`."""
     found = None
     with translate_archive_errors():
-        for tar, member in walk_archive(open_decompressor(Peekable(packed))):
+        for tar, member in walk_archive(open_decompressor(PeekableReader(packed))):
             if found is None and normalize_path(member.name) == path:
                 found, file = member, tar.extractfile(member) if member.isreg() else None
-                while file is not None and (piece := file.read(PIECE_BYTES)):
+                while file is not None and (piece := file.read(CHUNK_BYTES)):
                     write(piece)
     return found
 

@@ -15,19 +15,19 @@ from pathlib import Path
 import msgspec
 import trio
 
-from hivemind.recovery.export.location import Passphrase, reading
+from hivemind.recovery.export.location import Passphrase, translate_read_errors
 from hivemind.recovery.export.outputs import create_directory
-from hivemind.recovery.export.point import ExportError, FileFacts, Point, Summary, Write
+from hivemind.recovery.export.point import ExportError, FileMetadata, Point, Summary, Write
 from hivemind.recovery.export.volumes import FilesPoint
 from runtime.databases.catalog import BaseFacts, Chain, Chunk, Entry
 from runtime.databases.positions import Timeline, floor_to_segment, format_history, name_history, name_segment
-from runtime.volumes.archive import PIECE_BYTES, ArchiveError
+from runtime.volumes.archive import CHUNK_BYTES, ArchiveError
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.store import BackupStore
 from runtime.volumes.backups.stored_pieces import read_stored
 
 VOLUME, WAL = "volume", "wal"
-_MOST_OBJECT_BYTES = 16 << 20
+_MAX_OBJECT_BYTES = 16 << 20
 """The maximum size of a WAL object: twice the largest that a daemon writes."""
 _SEGMENT_SIZES = [1 << power for power in range(20, 31)]
 _PARALLEL_READS = 4
@@ -65,11 +65,11 @@ class WalPoint(Point):
     async def list_files(self, show: Callable[[str], object]) -> None:
         segment_bytes = (await self._read_facts()).segment_bytes
         await self._base.list_files(lambda path: show(f"{VOLUME}/{path}"))
-        segments = {name for chunk in self._chunks for name, _, _ in _split(chunk, segment_bytes)}
+        segments = {name for chunk in self._chunks for name, _, _ in _split_into_segments(chunk, segment_bytes)}
         for name in sorted({*segments, *self._history}):
             show(f"{WAL}/{name}")
 
-    async def copy_file(self, path: str, write: Write) -> FileFacts | None:
+    async def copy_file(self, path: str, write: Write) -> FileMetadata | None:
         folder, _, name = path.partition("/")
         if folder == VOLUME:
             return await self._base.copy_file(name, write)
@@ -77,13 +77,15 @@ class WalPoint(Point):
             write(self._history[name])
             return None
         segment_bytes = (await self._read_facts()).segment_bytes
-        chunks = [each for each in self._chunks if any(name == part[0] for part in _split(each, segment_bytes))]
+        chunks = [
+            each for each in self._chunks if any(name == part[0] for part in _split_into_segments(each, segment_bytes))
+        ]
         if folder != WAL or not chunks:
             raise ExportError(f"--file: {self.summary.point} has no file {path!r}; --list shows its files")
         with tempfile.TemporaryDirectory() as scratch:
             await self._read_chunks(chunks, partial(_write_chunk, Path(scratch), segment_bytes))
             async with await trio.open_file(Path(scratch, name), "rb") as file:
-                while piece := await file.read(PIECE_BYTES):
+                while piece := await file.read(CHUNK_BYTES):
                     write(piece)
         return None
 
@@ -109,14 +111,14 @@ class WalPoint(Point):
     async def _read_facts(self) -> BaseFacts:
         """Read and validate the base backup's metadata. Call this first, because it also selects the passphrase."""
         base = self._chain.base
-        with reading(base.name):
+        with translate_read_errors(base.name):
             if base.history.key:
                 self._secret = await self._passphrase.match(self._store, base.name)
             facts = msgspec.json.decode(await self._read(base), type=BaseFacts)
             if facts.segment_bytes not in _SEGMENT_SIZES:
                 raise ArchiveError(f"no WAL has segments of {facts.segment_bytes} bytes")
         for chunk in self._chunks:
-            if chunk.end - chunk.start > _MOST_OBJECT_BYTES:
+            if chunk.end - chunk.start > _MAX_OBJECT_BYTES:
                 raise ExportError(f"{chunk.name} is damaged: it is too large")
         return facts
 
@@ -133,7 +135,7 @@ class WalPoint(Point):
         async def fetch() -> None:
             try:
                 for chunk in waiting:
-                    with reading(chunk.name):
+                    with translate_read_errors(chunk.name):
                         if len(data := await self._read(chunk)) != chunk.end - chunk.start:
                             raise ArchiveError(f"it has {len(data)} bytes")
                     use(chunk, data)
@@ -151,12 +153,12 @@ class WalPoint(Point):
 def _append(data: bytearray, pieces: Iterable[bytes]) -> bytearray:
     for piece in pieces:
         data += piece
-        if len(data) > _MOST_OBJECT_BYTES:
+        if len(data) > _MAX_OBJECT_BYTES:
             raise ArchiveError("it is too large")
     return data
 
 
-def _split(chunk: Chunk, segment_bytes: int) -> Iterator[tuple[str, int, slice]]:
+def _split_into_segments(chunk: Chunk, segment_bytes: int) -> Iterator[tuple[str, int, slice]]:
     """Yield (segment name, offset in the segment, slice of the chunk) for each WAL segment that a chunk spans."""
     for begin in range(floor_to_segment(chunk.start, segment_bytes), chunk.end, segment_bytes):
         start = max(begin, chunk.start)
@@ -165,7 +167,7 @@ def _split(chunk: Chunk, segment_bytes: int) -> Iterator[tuple[str, int, slice]]
 
 
 def _write_chunk(folder: Path, segment_bytes: int, chunk: Chunk, data: bytes) -> None:
-    for name, offset, part in _split(chunk, segment_bytes):
+    for name, offset, part in _split_into_segments(chunk, segment_bytes):
         path = folder / name
         with path.open("r+b" if os.path.exists(path) else "xb") as file:
             file.truncate(segment_bytes)

@@ -20,7 +20,7 @@ from runtime.backups.capture import services
 from runtime.backups.capture.services import Opening, Progress, Step, VolumeFacts
 from runtime.backups.capture.session import CaptureDeps, Session
 from runtime.peers.nodes import Nodes
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import BackupStoreFailed, VolumeBusy, VolumeError
 
@@ -120,18 +120,18 @@ class NodeCaptures:
         if self._nursery is None or run is None or run.point != step.point:
             raise VolumeBusy("the daemon is starting, is in safe mode, or lags behind the leader")
         worker = self._workers[step.stack, step.point] = _Worker(self._deps, run.number)
-        self._nursery.start_soon(self._keep, step, worker)
+        self._nursery.start_soon(self._run_worker, step, worker)
         return await worker.call(Session.open, step)
 
-    async def _keep(self, step: Step, worker: _Worker) -> None:
+    async def _run_worker(self, step: Step, worker: _Worker) -> None:
         async def wait_for_end() -> None:
             while (row := get_stack_backup(self._fsm.state, step.stack)).running and row.running.point == step.point:
                 await self._fsm.wait_for_change(stack_backups=self._fsm.state.stack_backups)
             if row.last is not None and row.last.point == step.point and row.last.report.is_stored:
-                worker.session.note_stored()
+                worker.session.on_stored()
 
         try:
-            with contained(f"backup of stack {step.stack}"):
+            with catch_and_report(f"backup of stack {step.stack}"):
                 await worker.run(wait_for_end)
         finally:
             del self._workers[step.stack, step.point]

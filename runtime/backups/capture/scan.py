@@ -31,7 +31,7 @@ ClickHouse, H2 or DuckDB.
 """
 _SQLITE_MAGIC = b"SQLite format 3\0"
 _BOLT_MAGIC = b"\xed\xda\x0c\xed"
-_SMALLEST_PAGE_BYTES = 512
+_MIN_PAGE_BYTES = 512
 _UNREADABLE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
 
 
@@ -112,7 +112,7 @@ class _DatabaseDetector:
     def is_database(self, entry: os.DirEntry[str], status: os.stat_result) -> bool:
         if _DATABASE_NAMES.fullmatch(entry.name):
             return True
-        if not status.st_size or status.st_size % _SMALLEST_PAGE_BYTES:
+        if not status.st_size or status.st_size % _MIN_PAGE_BYTES:
             return False
         digest = hash((entry.name, status.st_ino, status.st_ctime_ns, status.st_size))
         at = bisect_left(self._known, digest)

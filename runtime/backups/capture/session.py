@@ -30,16 +30,16 @@ from runtime.backups.host_paths.access import HostPathAccess, hide_work, path_er
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.files import FilesBackup
 from runtime.backups.repository.restic.backup import SnapshotBackup
-from runtime.backups.repository.sealed_store import MOST_BYTES
+from runtime.backups.repository.sealed_store import MAX_OBJECT_BYTES
 from runtime.engine.base import Engine
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.backups.increment_format import SETTLED_S
-from runtime.volumes.backups.runner import PATIENCE_S
+from runtime.volumes.backups.runner import SLOT_WAIT_S
 from runtime.volumes.backups.slots import Slots
-from runtime.volumes.backups.volume_backups import SnapshotWitness
+from runtime.volumes.backups.volume_backups import SnapshotObserver
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
-from runtime.volumes.mirrors.instants import Source, try_instant
+from runtime.volumes.mirrors.instants import Source, try_consistent_snapshots
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import remove_tree
 from runtime.volumes.results import DumpFailed, VolumeBusy
@@ -69,7 +69,7 @@ class CaptureDeps(Struct, frozen=True, kw_only=True):
     repositories: Repositories
     slots: Slots
     scratch: Path
-    find_witness: Callable[[str], Awaitable[SnapshotWitness | None]]
+    find_witness: Callable[[str], Awaitable[SnapshotObserver | None]]
     ordinary_files: dict[str, Sequence[int]] = field(default_factory=dict)
 
 
@@ -96,7 +96,7 @@ class _Volume:
     files: FilesBackup | SnapshotBackup | None = None
     snapshot: tuple[Path, float] | None = None
     dump: tuple[Dump, StoredData] | None = None
-    witness: SnapshotWitness | None = None
+    witness: SnapshotObserver | None = None
     sync_base: StoredData | None = None
     warning: str = ""
     excludes: tuple[str, ...] = ()
@@ -141,7 +141,7 @@ class Session:
 
     async def open(self, step: Opening) -> dict[str, VolumeFacts]:
         self._is_full = step.is_full
-        await self._stack.enter_async_context(self._deps.slots.take(PATIENCE_S))
+        await self._stack.enter_async_context(self._deps.slots.take(SLOT_WAIT_S))
         await self._deps.repositories.open().check()
         for name in step.volumes:
             if name.startswith("/"):
@@ -150,7 +150,7 @@ class Session:
             self._volumes[name] = await self._open_volume(name, step.excludes.get(name, ()))
             # Read the sync baseline before the files: a baseline newer than the files would hide edits from the next
             # deploy.
-            if (base := await self._deps.data.read_sync_base(name)) is not None and len(base) <= MOST_BYTES:
+            if (base := await self._deps.data.read_sync_base(name)) is not None and len(base) <= MAX_OBJECT_BYTES:
                 stored = await self._deps.repositories.open().write_record(step.stack, step.point, "sync", base)
                 self._volumes[name].sync_base = stored
         for volume in self._volumes.values():
@@ -158,7 +158,7 @@ class Session:
                 await self._upload(step, volume, volume.directory, time.time())
             else:
                 volume.is_quiet = False
-        await self._check_quiet(self._select(step))
+        await self._check_unchanged(self._select(step))
         return {v.name: VolumeFacts(v.snapshots is not None, v.scan.database) for v in self._volumes.values()}
 
     async def _open_volume(self, name: str, excludes: tuple[str, ...]) -> _Volume:
@@ -228,7 +228,7 @@ class Session:
         with disk_errors(volume.name):
             await (await self._open_files(step, volume)).upload(directory, began_s=began_s)
 
-    async def _check_quiet(self, volumes: Sequence[_Volume]) -> bool:
+    async def _check_unchanged(self, volumes: Sequence[_Volume]) -> bool:
         """Rescan the volumes that were unchanged, and return whether they all still are."""
         quiet = [each for each in volumes if each.is_quiet]
         for volume in quiet:
@@ -264,12 +264,12 @@ class Session:
             await freeze.end()
         finally:
             await freeze.aclose()
-        if freeze.problem or not is_instant or not await self._check_quiet(volumes):
+        if freeze.problem or not is_instant or not await self._check_unchanged(volumes):
             return freeze.problem or "the volumes changed while they were captured"
         for volume in volumes:
             volume.consistency = "snapshot" if volume.snapshot else "frozen" if volume.has_writers else "stopped"
             if volume.witness is not None:
-                await volume.witness.note_snapshot()
+                await volume.witness.record_snapshot()
         return ""
 
     async def _take_snapshots(self, volumes: Sequence[_Volume]) -> bool:
@@ -278,7 +278,7 @@ class Session:
         for _ in range(_SNAPSHOT_ATTEMPTS if sources else 0):
             began_s, names = time.time(), dict.fromkeys(sources, secrets.token_hex(8))
             with disk_errors(", ".join(sources)):
-                taken = await trio.to_thread.run_sync(partial(try_instant, sources, {}, names))
+                taken = await trio.to_thread.run_sync(partial(try_consistent_snapshots, sources, {}, names))
             if taken is not None:
                 for name, snapshot in taken.items():
                     self._volumes[name].snapshot = snapshot.path, began_s
@@ -300,7 +300,7 @@ class Session:
         volume.dump, volume.consistency, volume.warning = (step.dump, data), "dump", "; ".join(stderr.warnings)
 
     async def read_live(self, step: Step) -> None:
-        await self._check_quiet(self._select(step))
+        await self._check_unchanged(self._select(step))
         for volume in self._select(step):
             volume.snapshot = volume.witness = None
             volume.consistency = "stopped" if volume.is_quiet else "live"
@@ -339,11 +339,11 @@ class Session:
             excludes=volume.excludes if volume.dump is None else (),
         )
 
-    def note_stored(self) -> None:
+    def on_stored(self) -> None:
         """Register the databases' snapshots as base backups, now that the recovery point has been stored."""
         for volume in self._volumes.values():
             if volume.witness is not None:
-                volume.witness.note_stored(self._number)
+                volume.witness.on_stored(self._number)
 
 
 class _Counted(AsyncIterator[bytes]):

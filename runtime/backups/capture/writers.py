@@ -12,7 +12,7 @@ import trio
 from runtime.backups.capture.services import NO_FREEZER
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
-from runtime.volumes.mirrors.freezer import find_switches, freeze
+from runtime.volumes.mirrors.freezer import find_freezer_files, freeze
 from runtime.volumes.results import VolumeUnreachable
 
 _POLL_S = 0.005
@@ -49,7 +49,7 @@ class Freeze:
         if not self._engine_names:
             return
         writers = await list_writers(self._engine, self._engine_names)
-        switches = await trio.to_thread.run_sync(find_switches, writers, self._engine_names)
+        switches = await trio.to_thread.run_sync(find_freezer_files, writers, self._engine_names)
         self._starts = _list_starts(writers)
         if len(switches) < sum(each.status == "running" for each in writers):
             self.problem = NO_FREEZER

@@ -31,7 +31,7 @@ _FOLDER = "state"
 _LINEAGE = "lineage"
 _ORDER = re.compile(r"order(-[0-9]{10})?")
 _TIME_FORMAT = "%Y%m%dT%H%M%S.%fZ"
-_MOST_BYTES = 4 << 30
+_MAX_BYTES = 4 << 30
 _KEPT_LAST = 10
 _KEPT_HOURS = 24
 
@@ -86,15 +86,15 @@ def compress(pieces: Iterable[bytes]) -> bytes:
     return b"".join([*map(compressor.compress, pieces), compressor.flush()])
 
 
-def _decode(data: bytes) -> tuple[SavedState, snapshot.Image]:
+def _decode(data: bytes) -> tuple[SavedState, snapshot.StateSnapshot]:
     import zstandard
 
     saved, plain = msgspec.msgpack.decode(data, type=SavedState), bytearray()
     try:
         for piece in zstandard.ZstdDecompressor().read_to_iter(saved.compressed):
             plain += piece
-            if len(plain) > _MOST_BYTES:
-                raise ValueError(f"it has more than {_MOST_BYTES} bytes")
+            if len(plain) > _MAX_BYTES:
+                raise ValueError(f"it has more than {_MAX_BYTES} bytes")
     except zstandard.ZstdError as error:
         raise ValueError(str(error)) from error
     return saved, snapshot.decode(memoryview(plain))
@@ -122,10 +122,12 @@ def _list_orders(names: Iterable[str]) -> list[str]:
     return sorted(filter(_ORDER.fullmatch, names))
 
 
-async def read_state(repository: Repository, incarnation: str, at_s: float) -> tuple[SavedState, snapshot.Image]:
+async def read_state(
+    repository: Repository, incarnation: str, at_s: float
+) -> tuple[SavedState, snapshot.StateSnapshot]:
     """Download and decode the state that a cluster saved at `at_s`. Raises StoreError."""
     name = _name_state(at_s)
-    data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(name, most_bytes=_MOST_BYTES)
+    data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(name, most_bytes=_MAX_BYTES)
     try:
         saved, image = await trio.to_thread.run_sync(_decode, data)
     except (ValueError, msgspec.MsgspecError) as error:

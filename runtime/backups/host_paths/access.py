@@ -28,7 +28,7 @@ WORK_PREFIX = ".hivemind-restore"
 _MAX_LINKS = 40
 
 
-class Place(Struct, frozen=True):
+class ResolvedHostPath(Struct, frozen=True):
     """A resolved host path, which need not exist. The methods block and raise OSError.
 
     Attributes:
@@ -95,7 +95,7 @@ class HostPathAccess:
                 await trio.to_thread.run_sync(_check_readable, place)
 
     @asynccontextmanager
-    async def open(self, path: str, *, creates_parents: bool = False) -> AsyncIterator[Place]:
+    async def open(self, path: str, *, creates_parents: bool = False) -> AsyncIterator[ResolvedHostPath]:
         """Resolve and open a host path, refusing unsafe symlinks and system paths. Raises VolumeError."""
         try:
             engine_root, containers = (await self._engine.info()).data_root, await self._engine.list({})
@@ -105,13 +105,15 @@ class HostPathAccess:
             raise VolumeError(f"host path {path}: the daemon cannot see the files of the container engine's machine")
         state = self._get_state()
 
-        def find() -> Place:
+        def find() -> ResolvedHostPath:
             exposed = _resolve_all([*_list_sources(containers), *_list_written(state)]).values()
             parent, real = _follow(stack, path, exposed, creates_parents=creates_parents)
             own = (os.path.realpath(each) for each in (self._data_dir, engine_root) if each)
             if is_system_path(real) or any(overlaps(real, each) for each in own):
                 raise VolumeError(f"host path {path}: {real} has files of the system, Hivemind or the container engine")
-            return Place(parent, real, _resolve_all(_list_sources(e for e in containers if e.status == "running")))
+            return ResolvedHostPath(
+                parent, real, _resolve_all(_list_sources(e for e in containers if e.status == "running"))
+            )
 
         with ExitStack() as stack:
             with path_errors(path):
@@ -119,7 +121,7 @@ class HostPathAccess:
             yield place
 
 
-def _check_readable(place: Place) -> None:
+def _check_readable(place: ResolvedHostPath) -> None:
     if not place.is_file():
         with place.enter():
             pass

@@ -18,13 +18,13 @@ from pathlib import Path
 
 from consensus.model.backup_selection import FileFilter, is_within
 from consensus.model.namespace import name_from
-from runtime.backups.host_paths.access import WORK_PREFIX, Place, hide_work, open_directory
+from runtime.backups.host_paths.access import WORK_PREFIX, ResolvedHostPath, hide_work, open_directory
 from runtime.backups.restore.excluded_files import keep_excluded
 from runtime.trees import remove_tree
 from runtime.volumes.attributes import attributes
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError
-from runtime.volumes.tree_copy import describe
+from runtime.volumes.tree_copy import apply_metadata
 
 NEW, BEFORE = "new-", "before-"
 _PARTIAL = ".partial"
@@ -36,7 +36,7 @@ class WorkDirectory:
     `path` refers to the open directory, and `real` is its path for messages.
     """
 
-    def __init__(self, place: Place, path: Path, real: str, *, is_file: bool) -> None:
+    def __init__(self, place: ResolvedHostPath, path: Path, real: str, *, is_file: bool) -> None:
         self.path, self.real = path, real
         self._place, self._is_file = place, is_file
 
@@ -77,7 +77,7 @@ class WorkDirectory:
                 status, given = new.stat(), attributes(str(new))
                 self._move_in(new, live)
                 if not self._is_file:
-                    describe(f"{live}/.", status, given)
+                    apply_metadata(f"{live}/.", status, given)
                 new.rmdir()
             btrfs.sync(self.path)
         return lost
@@ -101,7 +101,7 @@ class WorkDirectory:
                     # Other stacks and the host's programs keep running, and may have deleted the entry.
                     with suppress(FileNotFoundError):
                         self._rename(live / name, partial / name)
-            describe(str(partial), live.stat() if is_resumed else status, given)
+            apply_metadata(str(partial), live.stat() if is_resumed else status, given)
         except OSError:
             self._move_back(partial, live)
             raise
@@ -124,7 +124,7 @@ class WorkDirectory:
 
 
 @contextmanager
-def open_work(place: Place, *, is_file: bool) -> Iterator[WorkDirectory]:
+def open_work(place: ResolvedHostPath, *, is_file: bool) -> Iterator[WorkDirectory]:
     """Open the work directory next to the host path, or inside it if the path is a mount point.
 
     The directory is removed afterwards if it is empty.

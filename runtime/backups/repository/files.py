@@ -24,13 +24,13 @@ from msgspec.structs import replace
 from consensus.model.recovery_point import BlockSource, StoredData
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.sealed_store import SealedStore
-from runtime.volumes.archive import PIECE_BYTES, ArchiveError, contents, write_archive
+from runtime.volumes.archive import CHUNK_BYTES, ArchiveError, contents, write_archive
 from runtime.volumes.backups.increment_format import IncrementWriter, Index, rebuild_tar
-from runtime.volumes.thread_streams import in_turn, open_pieces, produce_in_thread, read_ahead
+from runtime.volumes.thread_streams import iterate_in_thread, open_chunks, produce_in_thread, read_ahead
 
 Progress = Callable[[int], object]
 """A callback that is called in a worker thread with the number of file bytes processed since the last call."""
-MOST_REUSED = 10
+MAX_REUSED_SOURCES = 10
 """The maximum number of earlier sources that a backup refers to. A restore needs about 4 MiB of memory for each."""
 _SMALL_DISK_BYTES = 64 << 30
 """Less than half of what fits in an S3 object with the smallest parts."""
@@ -55,7 +55,7 @@ def choose_reused(sources: Iterable[BlockSource]) -> list[BlockSource]:
     kept = sorted((each for each in sources if 2 * each.used_bytes >= each.size_bytes), key=lambda s: -s.used_bytes)
     merged_bytes = 0
     # Sources of similar size are merged together, so that a block is uploaded only a few times in its life.
-    while len(kept) > MOST_REUSED or (kept and kept[-1].used_bytes < 2 * merged_bytes):
+    while len(kept) > MAX_REUSED_SOURCES or (kept and kept[-1].used_bytes < 2 * merged_bytes):
         merged_bytes += kept.pop().used_bytes
     return kept
 
@@ -154,7 +154,7 @@ class FilesBackup:
 
     async def _upload_file(self, name: str, file: IO[bytes], expected_bytes: int) -> int:
         await trio.to_thread.run_sync(file.seek, 0)
-        async with aclosing(in_turn(iter(partial(file.read, PIECE_BYTES), b""))) as pieces:
+        async with aclosing(iterate_in_thread(iter(partial(file.read, CHUNK_BYTES), b""))) as pieces:
             return await self._open_store(expected_bytes).write(name, pieces)
 
     def _read(
@@ -202,17 +202,17 @@ async def read_tar(
     Raises StoreError.
     """
     async with AsyncExitStack() as stack:
-        packed_index = open_pieces(await stack.enter_async_context(store.read_blocking(data.name)))
+        packed_index = open_chunks(await stack.enter_async_context(store.read_blocking(data.name)))
         blocks: dict[str, Iterator[bytes]] = {}
         for source in data.sources:
-            packed = open_pieces(await stack.enter_async_context(store.read_blocking(source.name)))
+            packed = open_chunks(await stack.enter_async_context(store.read_blocking(source.name)))
             # This decompressor does not detect truncation, but the encryption and the block digests do.
             plain = zstandard.ZstdDecompressor().stream_reader(packed)
             if 3 * source.used_bytes > sum(each.used_bytes for each in data.sources):
-                ahead = read_ahead(iter(partial(plain.read, 4 * PIECE_BYTES), b""))
+                ahead = read_ahead(iter(partial(plain.read, 4 * CHUNK_BYTES), b""))
                 blocks[source.name] = await stack.enter_async_context(ahead)
             else:
-                blocks[source.name] = iter(partial(plain.read, PIECE_BYTES), b"")
+                blocks[source.name] = iter(partial(plain.read, CHUNK_BYTES), b"")
 
         def rebuild() -> Iterator[bytes]:
             left_bytes = data.size_bytes

@@ -28,8 +28,8 @@ import zstandard
 from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.names import IMAGES, LAYERS, name_blob
-from runtime.backups.repository.sealed_store import MOST_BYTES, SealedStore
-from runtime.registry.digests import DIGEST, WrongDigest, digest_of
+from runtime.backups.repository.sealed_store import MAX_OBJECT_BYTES, SealedStore
+from runtime.registry.digests import DIGEST, WrongDigest, compute_digest
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.retries import tolerate_refusal
 from runtime.volumes.backups.store import StoreError
@@ -111,7 +111,7 @@ class BlobFolder:
                 if self._is_damaged(name_blob(part)):
                     await self._read_part(part)
                     intact.append(name_blob(part))
-        if self._is_damaged(_name_whole(digest)) and self._whole_sizes.get(name_blob(digest), 0) <= MOST_BYTES:
+        if self._is_damaged(_name_whole(digest)) and self._whole_sizes.get(name_blob(digest), 0) <= MAX_OBJECT_BYTES:
             with suppress(RepositoryDamaged):
                 async for _ in self._read_whole(digest):
                     continue
@@ -165,7 +165,9 @@ class BlobFolder:
     async def _read_part(self, digest: str) -> bytes:
         name = name_blob(digest)
         try:
-            data = await trio.to_thread.run_sync(_expand, await self._layers.get(name, _MAX_OBJECT_BYTES), digest)
+            data = await trio.to_thread.run_sync(
+                _decompress_verified, await self._layers.get(name, _MAX_OBJECT_BYTES), digest
+            )
             if data is None:
                 raise RepositoryDamaged(f"{self._layers.describe(name)} does not match its digest")
         except RepositoryDamaged:
@@ -205,7 +207,7 @@ class BlobFolder:
         async with open_plain_nursery() as nursery, aclosing(_split(pieces)) as split:
             async for data in split:
                 await trio.to_thread.run_sync(checksum.update, data)
-                part, size = await trio.to_thread.run_sync(digest_of, data), size + len(data)
+                part, size = await trio.to_thread.run_sync(compute_digest, data), size + len(data)
                 if not self._is_intact(name_blob(part)) and part not in parts:
                     await slots.acquire()
                     nursery.start_soon(upload, name_blob(part), data)
@@ -360,13 +362,13 @@ def _compress(data: bytes) -> bytes:
     return zstandard.ZstdCompressor(level=3).compress(data)
 
 
-def _expand(packed: bytes, digest: str) -> bytes | None:
+def _decompress_verified(packed: bytes, digest: str) -> bytes | None:
     """Decompress a part, or return None if the result does not match the digest."""
     try:
         data = zstandard.ZstdDecompressor().stream_reader(packed).read(_MAX_OBJECT_BYTES)
     except zstandard.ZstdError:
         return None
-    return data if digest_of(data) == digest else None
+    return data if compute_digest(data) == digest else None
 
 
 async def _split(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:

@@ -21,7 +21,7 @@ from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, Store
 KEY_FILE = "hivemind-repository.json"
 FORMAT = 1
 KEY_BYTES = 32
-_MOST_BYTES = 64 << 10
+_MAX_BYTES = 64 << 10
 
 
 class _Versioned(Struct, frozen=True):
@@ -97,7 +97,7 @@ async def write_key_file(location: Location, file: KeyFile) -> None:
 async def read_key_file(location: Location) -> KeyFile:
     """Read and validate the key file. Raises NoRepository, RepositoryDamaged or StoreError."""
     try:
-        data = await read_start(location.open(), KEY_FILE, _MOST_BYTES)
+        data = await read_start(location.open(), KEY_FILE, _MAX_BYTES)
     except ObjectMissing:
         raise NoRepository(f"there is no backup repository at {location}: {KEY_FILE} is missing") from None
     except ObjectUnreadable as error:

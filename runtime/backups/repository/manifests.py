@@ -27,7 +27,7 @@ from runtime.volumes.backups.store import StoreError
 from runtime.waiting import open_plain_nursery
 
 _NAME = re.compile(rf"(?P<stack>.+)\.(?P<id>{POINT_ID})")
-_MOST_BYTES = 16 << 20
+_MAX_BYTES = 16 << 20
 _PARALLEL_READS = 8
 
 
@@ -123,7 +123,7 @@ class Manifests:
             if marker.is_pin:
                 return True
             with suppress(RepositoryDamaged):
-                await self._store.get(marker.name, _MOST_BYTES)
+                await self._store.get(marker.name, _MAX_BYTES)
                 return False
         return False
 
@@ -188,14 +188,14 @@ class Manifests:
 
     async def read(self, name: str) -> RecoveryPoint:
         self._cache.pop(name, None)
-        point = self._cache[name] = self._decode(name, await self._store.get(name, _MOST_BYTES))
+        point = self._cache[name] = self._decode(name, await self._store.get(name, _MAX_BYTES))
         return point
 
     async def write(self, point: RecoveryPoint) -> None:
         name, data = name_manifest(point), msgspec.json.encode(point)
         # A manifest that could not be read back must not count as a backup.
-        if len(data) > _MOST_BYTES:
-            raise StoreError(f"the manifest of {point.name} exceeds the limit of {_MOST_BYTES >> 20} MiB")
+        if len(data) > _MAX_BYTES:
+            raise StoreError(f"the manifest of {point.name} exceeds the limit of {_MAX_BYTES >> 20} MiB")
         self._decode(name, data)
         self._store.recheck()
         await self._store.put(name, data)

@@ -66,16 +66,16 @@ from runtime.backups.repository.restic.index import run_blocking
 from runtime.backups.repository.restic.labels import PROJECT_TAG
 from runtime.backups.repository.restic.restoring import restore_snapshot
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS
-from runtime.backups.repository.sealed_store import CLUSTERS, MOST_BYTES, SealedStore
+from runtime.backups.repository.sealed_store import CLUSTERS, MAX_OBJECT_BYTES, SealedStore
 from runtime.backups.repository.snapshots import ResticStores, hash_passphrase
-from runtime.backups.repository.survey import StackSurvey
-from runtime.volumes.archive import PIECE_BYTES, ArchiveError, compress_pieces, unpack_tar
+from runtime.backups.repository.survey import StackIntegrityCheck
+from runtime.volumes.archive import CHUNK_BYTES, ArchiveError, compress_chunks, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
 from runtime.volumes.backups.retries import fail_fast, tolerate_refusal
 from runtime.volumes.backups.s3_addresses import Resolve
 from runtime.volumes.backups.store import DeletionRefused, ObjectUnreadable, StoreError, read_start, write_bytes
-from runtime.volumes.thread_streams import in_turn, join_pieces, open_pieces
+from runtime.volumes.thread_streams import iterate_in_thread, open_chunks, rechunk
 from runtime.waiting import open_plain_nursery
 
 _POINTS, _DATA = "points", "data"
@@ -174,7 +174,7 @@ class Repository:
         await key_file.write_key_file(self.location, wrapped)
         await self._restic.set_passkey(passkey)
 
-    async def admit_restic(self, passphrase: str) -> None:
+    async def enable_restic_access(self, passphrase: str) -> None:
         """Make a repository from an earlier version readable by restic. `passphrase` must already have unlocked it."""
         if await self._restic.read_passkey() is None:
             await self._restic.set_passkey(await hash_passphrase(passphrase))
@@ -309,7 +309,7 @@ class Repository:
             return await backup.write_project(files)
 
     async def write_record(self, name: str, point_id: str, kind: str, data: bytes) -> StoredData:
-        """Store a small object, of up to MOST_BYTES, for a recovery point."""
+        """Store a small object, of up to MAX_OBJECT_BYTES, for a recovery point."""
         record = name_object(point_id, kind)
         packed = await trio.to_thread.run_sync(partial(DumpPacker("zstd").pack, data, is_last=True))
         stored_bytes = await self.open_folder(_DATA, name).put(record, packed)
@@ -320,8 +320,8 @@ class Repository:
 
         If the point already exists, return the stored one.
         """
-        if len(contents) > MOST_BYTES:
-            raise StoreError(f"the specs and secrets of {point.name} exceed the limit of {MOST_BYTES >> 20} MiB")
+        if len(contents) > MAX_OBJECT_BYTES:
+            raise StoreError(f"the specs and secrets of {point.name} exceed the limit of {MAX_OBJECT_BYTES >> 20} MiB")
         manifests, store = self._open_manifests(point.incarnation), self._open_data(point)
         earlier = (await manifests.read_all(point.name)).points
         if known := next((each for each in earlier if each.id == point.id), None):
@@ -460,7 +460,7 @@ class Repository:
         store = self._open_data(point)
         with _translate_damage(store, record):
             async with self._mark_damage(point), store.read_blocking(record.name) as pieces:
-                limit = min(record.size_bytes, MOST_BYTES)
+                limit = min(record.size_bytes, MAX_OBJECT_BYTES)
                 return await trio.to_thread.run_sync(_unpack_contents, pieces, limit)
 
     def _open_blobs(self, point: RecoveryPoint, *, is_cached: bool = True) -> AbstractAsyncContextManager[Blobs]:
@@ -498,7 +498,7 @@ class Repository:
             if reserve is not None:
                 await reserve(entry.data.size_bytes)
             async with self._mark_damage(point), read_tar(self._open_data(point), entry.data, progress) as pieces:
-                await trio.to_thread.run_sync(unpack_tar, directory, open_pieces(pieces))
+                await trio.to_thread.run_sync(unpack_tar, directory, open_chunks(pieces))
 
     @asynccontextmanager
     async def read_volume(
@@ -515,14 +515,14 @@ class Repository:
                 blobs = await stack.enter_async_context(self._open_blobs(point))
                 entries = reading.list_entries(blobs, entry.data, f"./{only}" if only else None)
                 items = await stack.enter_async_context(reading.read_items(blobs, entries, lost=lost))
-                tar = join_pieces(reading.encode_tar(items), PIECE_BYTES)
-                packed = _pack_dump(reading.encode_dump(items)) if entry.dump else compress_pieces(tar, "zstd")
+                tar = rechunk(reading.encode_tar(items), CHUNK_BYTES)
+                packed = _pack_dump(reading.encode_dump(items)) if entry.dump else compress_chunks(tar, "zstd")
             elif entry.dump:
                 packed = await stack.enter_async_context(self._open_data(point).read_blocking(entry.data.name))
             else:
                 tar = await stack.enter_async_context(read_tar(self._open_data(point), entry.data))
-                packed = compress_pieces(tar, "zstd")
-            yield await stack.enter_async_context(aclosing(in_turn(packed)))
+                packed = compress_chunks(tar, "zstd")
+            yield await stack.enter_async_context(aclosing(iterate_in_thread(packed)))
 
     def _open_writable(self, incarnation: str, *folders: str) -> SealedStore:
         """Open a writable folder of any incarnation. Another incarnation's folder is changed only at a user's
@@ -633,7 +633,7 @@ class Repository:
         """
         points, last = (await self.list_points(name, self._require_incarnation())).points, self._checks[name]
         folders = self._open_stack(name, self.incarnation, is_cached=not is_small(points))
-        survey = StackSurvey(folders, ImageBlobs(self), last, before_s)
+        survey = StackIntegrityCheck(folders, ImageBlobs(self), last, before_s)
         findings = await survey.run(rereads=is_doubtful or is_due(last.read_s, before_s, points))
         # A disk that was unmounted meanwhile must not look like lost data.
         await self.check()
@@ -716,7 +716,7 @@ def _pack_dump(output: Iterable[bytes]) -> Iterator[bytes]:
 
 def _unpack_contents(pieces: Iterator[bytes], most_bytes: int) -> bytes:
     plain = io.BytesIO()
-    for piece in unpack_dump(open_pieces(pieces)):
+    for piece in unpack_dump(open_chunks(pieces)):
         plain.write(piece)
         if plain.tell() > most_bytes:
             raise ArchiveError("it is too large")

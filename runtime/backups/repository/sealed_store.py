@@ -19,10 +19,10 @@ from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_start, write_bytes
 from runtime.volumes.backups.stored_pieces import write_stored
 from runtime.volumes.results import StoredBackup
-from runtime.volumes.thread_streams import ThreadReader, in_turn
+from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 CLUSTERS = "clusters"
-MOST_BYTES = 256 << 20
+MAX_OBJECT_BYTES = 256 << 20
 """The default size limit for an object that is read into memory."""
 _NAME = re.compile(OBJECT_NAME)
 
@@ -97,7 +97,7 @@ class SealedStore:
 
     @asynccontextmanager
     async def read(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        async with self.read_blocking(name) as blocking, aclosing(in_turn(blocking)) as pieces:
+        async with self.read_blocking(name) as blocking, aclosing(iterate_in_thread(blocking)) as pieces:
             yield pieces
 
     @asynccontextmanager
@@ -122,7 +122,7 @@ class SealedStore:
             await rule_out_outage(self._location, error)
             raise ObjectCorrupt(f"{self.describe(name)} is unreadable: {error}", name) from error
 
-    async def get(self, name: str, most_bytes: int = MOST_BYTES) -> bytes:
+    async def get(self, name: str, most_bytes: int = MAX_OBJECT_BYTES) -> bytes:
         if len(data := await read_start(self, name, most_bytes + 1)) > most_bytes:
             raise RepositoryDamaged(f"{self.describe(name)} exceeds the limit of {most_bytes} bytes")
         return data
@@ -132,7 +132,7 @@ class SealedStore:
         if sealing.read_exactly(source, len(sealing.MAGIC)) != sealing.MAGIC:
             raise ObjectCorrupt(damaged, name)
         try:
-            yield from sealing.opened(source, key)
+            yield from sealing.decrypt_chunks(source, key)
         except sealing.SealBroken as error:
             raise ObjectCorrupt(damaged, name) from error
 

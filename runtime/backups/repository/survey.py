@@ -15,11 +15,11 @@ from runtime.backups.repository.last_check import LastCheck, is_due
 from runtime.backups.repository.restic.blobs import open_blobs
 from runtime.backups.repository.restic.losses import map_losses
 from runtime.backups.repository.restic.store import SNAPSHOTS, run_each
-from runtime.backups.repository.sealed_store import MOST_BYTES
+from runtime.backups.repository.sealed_store import MAX_OBJECT_BYTES
 from runtime.volumes.backups.retries import tolerate_refusal
 
 
-class StackSurvey:
+class StackIntegrityCheck:
     """One integrity check of a stack's backups. Methods raise StoreError."""
 
     def __init__(self, folders: StackFolders, images: ImageBlobs, last: LastCheck, before_s: float) -> None:
@@ -82,7 +82,7 @@ class StackSurvey:
                 if name in found.marked:
                     intact[name] = True
 
-        await run_each(read, sorted(name for name in names if found.objects.get(name, math.inf) <= MOST_BYTES), 8)
+        await run_each(read, sorted(name for name in names if found.objects.get(name, math.inf) <= MAX_OBJECT_BYTES), 8)
         self._last.intact = intact
 
     async def _repair_snapshots(self, points: Sequence[RecoveryPoint]) -> None:

@@ -19,7 +19,7 @@ from runtime.volumes.backups.names import BackupName
 WAL = "wal"
 WINDOW_S = 7 * 86400.0
 """Older points do not count as base backups. Otherwise the oldest monthly point would retain all WAL since then."""
-_FEWEST_BASES = 2
+_MIN_BASES = 2
 
 
 def list_snapshots(points: Iterable[RecoveryPoint], volume: str) -> list[tuple[RecoveryPoint, VolumeEntry]]:
@@ -38,7 +38,7 @@ def select_bases(
     for point, entry in snapshots:
         newer = lines[point.incarnation, entry.line]
         at_s = point.at_s + steps.delay_s(point.at_s)
-        if len(newer) < _FEWEST_BASES or at_s >= min(newer[0].began_s, now_s) - WINDOW_S:
+        if len(newer) < _MIN_BASES or at_s >= min(newer[0].began_s, now_s) - WINDOW_S:
             newer.append(name_base(point, entry))
     return [name for names in lines.values() for name in names]
 

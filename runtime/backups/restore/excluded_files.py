@@ -16,8 +16,8 @@ from pathlib import Path
 from consensus.model.backup_selection import FileFilter
 from runtime.backups.repository.errors import describe_paths
 from runtime.volumes.attributes import attributes
-from runtime.volumes.tar_writer import OpenFolder, find_parts
-from runtime.volumes.tree_copy import describe
+from runtime.volumes.tar_writer import OpenFolder, find_data_regions
+from runtime.volumes.tree_copy import apply_metadata
 
 _DRAFT = ".hivemind-keeping"
 _FICLONE = 0x40049409
@@ -101,7 +101,7 @@ def _add(source: str, target: str) -> None:
         os.symlink(os.readlink(source), draft)
     else:
         os.mknod(draft, stat.S_IFMT(status.st_mode) | 0o600, status.st_rdev)
-    describe(draft, status, attributes(source))
+    apply_metadata(draft, status, attributes(source))
     os.rename(draft, target)
 
 
@@ -113,7 +113,7 @@ def _copy_file(source: str, target: str) -> None:
             return
         status = os.fstat(old.fileno())
         new.truncate(status.st_size)
-        for at, size in find_parts(old.fileno(), status) or [(0, status.st_size)]:
+        for at, size in find_data_regions(old.fileno(), status) or [(0, status.st_size)]:
             end = at + size
             os.lseek(new.fileno(), at, os.SEEK_SET)
             while at < end and (copied := os.sendfile(new.fileno(), old.fileno(), at, end - at)):

@@ -36,7 +36,7 @@ from runtime.engine.base import VolumeState
 from runtime.node import disks
 from runtime.volumes.archive import contents
 from runtime.volumes.backups.dump_format import unpack_dump
-from runtime.volumes.backups.dump_restores import survey_dump
+from runtime.volumes.backups.dump_restores import inspect_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
@@ -44,11 +44,11 @@ from runtime.volumes.pool import btrfs
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import DumpFailed, VolumeNotHere, VolumeStorageFull
 from runtime.volumes.sync_base import write_base
-from runtime.volumes.thread_streams import ThreadReader, in_turn
+from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 
 @dataclass(eq=False)
-class Tally:
+class FetchProgress:
     """The progress and results of fetching one volume."""
 
     fetched_bytes: int = 0
@@ -75,7 +75,7 @@ class Fetcher:
         self._dumps = dumps
         self._repositories = repositories
         self._workbench = workbench
-        self._promised_bytes: dict[Tally, int] = {}
+        self._promised_bytes: dict[FetchProgress, int] = {}
 
     def _find_key(self, row: Restore, volume: VolumeRestore) -> str:
         return find_volume_key(self._provider.state(), row.stack, volume.name)
@@ -87,7 +87,7 @@ class Fetcher:
             return volume.engine_name
         return self._provider.new_name(self._find_key(row, volume), pooled=volume.pooled)
 
-    async def fetch(self, row: Restore, volume: VolumeRestore, engine_name: str, tally: Tally) -> None:
+    async def fetch(self, row: Restore, volume: VolumeRestore, engine_name: str, tally: FetchProgress) -> None:
         """Create and fill the copy `engine_name`. For a dump, the copy stays empty and the dump is only checked."""
         origin = volume.origin if volume.source == "snapshot" else ""
         try:
@@ -104,10 +104,10 @@ class Fetcher:
         finally:
             self._promised_bytes.pop(tally, None)
 
-    async def _download(self, row: Restore, volume: VolumeRestore, copy: VolumeState, tally: Tally) -> None:
+    async def _download(self, row: Restore, volume: VolumeRestore, copy: VolumeState, tally: FetchProgress) -> None:
         repository, point, entry = await self._find_entry(row, volume)
         if entry.dump:
-            self._claim_space(copy, (await _survey(repository, point, entry))[0], tally)
+            self._claim_space(copy, (await _inspect_dump(repository, point, entry))[0], tally)
             return
         replay, server = None, self._find_database(row, volume) if volume.replays_wal else None
         if server is not None:
@@ -139,7 +139,7 @@ class Fetcher:
             await run_replay(self._workbench, replay, server, copy.name)
             tally.until_s = replay.chain.until_ms / 1000
 
-    def _claim_space(self, copy: VolumeState, size_bytes: int, tally: Tally) -> None:
+    def _claim_space(self, copy: VolumeState, size_bytes: int, tally: FetchProgress) -> None:
         """Reserve disk space, refusing data that would fill the disk of running apps. Concurrent fetches are
         counted.
         """
@@ -195,7 +195,7 @@ class Fetcher:
         repository, point, entry = await self._find_entry(row, volume)
         key, stderr = self._find_key(row, volume), StderrTail()
         with self._dumps.reserve(key), disk_errors(volume.name):
-            size_bytes, variables = await _survey(repository, point, entry)
+            size_bytes, variables = await _inspect_dump(repository, point, entry)
             task = await self._dumps.find_replica(key, volume.app)
             live = find_live_copy(self._provider.state(), key, self._provider.node_id)
             if live is None or live.engine_name != volume.engine_name:
@@ -204,7 +204,7 @@ class Fetcher:
                 await self._dumps.call_preset(entry.dump, "prepare", task, stderr, variables)
                 async with (
                     repository.read_volume(point, entry) as pieces,
-                    aclosing(in_turn(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output,
+                    aclosing(iterate_in_thread(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output,
                 ):
                     await self._dumps.load(_parse_preset(entry), task, output, size_bytes, stderr)
             except DumpFailed as error:
@@ -219,6 +219,6 @@ def _parse_preset(entry: VolumeEntry) -> Dump:
         raise RepositoryDamaged(f"this version cannot load a dump of type {entry.dump!r:.40}") from None
 
 
-async def _survey(repository: Repository, point: RecoveryPoint, entry: VolumeEntry) -> tuple[int, dict[str, str]]:
+async def _inspect_dump(repository: Repository, point: RecoveryPoint, entry: VolumeEntry) -> tuple[int, dict[str, str]]:
     async with repository.read_volume(point, entry) as pieces:
-        return await trio.to_thread.run_sync(survey_dump, _parse_preset(entry), cast(IO[bytes], ThreadReader(pieces)))
+        return await trio.to_thread.run_sync(inspect_dump, _parse_preset(entry), cast(IO[bytes], ThreadReader(pieces)))

@@ -17,14 +17,14 @@ from consensus.model.recovery_point import NoSuchPoint
 from consensus.model.restore import PathRestore, Restore, RestoreStatus, VolumeRestore
 from consensus.outcomes import Refusal
 from consensus.queries.restores import list_open_restores, list_running_tasks
-from consensus.replica.attempts import insist, try_command
+from consensus.replica.attempts import retry_until_committed, try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store import lookups
 from runtime.backups.host_paths.restores import PathRestorer
 from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.backups.restore.fetch import Fetcher, Tally
-from runtime.supervision.containment import contain
+from runtime.backups.restore.fetch import Fetcher, FetchProgress
+from runtime.supervision.containment import report_error
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.backups.slots import Slots
 from runtime.volumes.backups.store import StoreError
@@ -32,18 +32,18 @@ from runtime.volumes.results import DumpFailed, VolumeBusy, VolumeError, VolumeU
 
 log = structlog.get_logger()
 
-MOST_FAILURES, MOST_FAILURES_WHEN_LOST = 3, 30
+MAX_FAILURES, MAX_FAILURES_IN_CLUSTER_RESTORE = 3, 30
 """The maximum attempts for a step with transient errors. A restored cluster has no other data to run on, so it retries
 for about half an hour.
 """
-MOST_INTERRUPTIONS = 10
+MAX_INTERRUPTIONS = 10
 """The number of extra attempts allowed for daemon restarts. A restore that keeps killing the daemon, for example by
 using too much memory, must end.
 """
-_LONGEST_PAUSE_S = 60.0
-_SLOT_PATIENCE_S = 5.0
+_MAX_PAUSE_S = 60.0
+_SLOT_TIMEOUT_S = 5.0
 _PROGRESS_S = 3.0
-_LONGEST_PROBLEM = 2000
+_MAX_PROBLEM_LENGTH = 2000
 
 
 class NodeRestores:
@@ -100,17 +100,17 @@ class NodeRestores:
     async def _work_on_path(self, row: Restore, path: PathRestore) -> None:
         report = partial(ReportHostPath, row.id, path.token, is_applied=path.is_fetched)
         try:
-            async with self._slots.take(_SLOT_PATIENCE_S) if not path.is_fetched else nullcontext():
+            async with self._slots.take(_SLOT_TIMEOUT_S) if not path.is_fetched else nullcontext():
                 command = report(
                     warnings=tuple(await (self._paths.apply if path.is_fetched else self._paths.fetch)(row, path))
                 )
         except (VolumeError, StoreError, NoSuchPoint) as error:
             problem = str(error).removeprefix(f"host path {path.path}: ")
-            command = report(problem=f"host path {path.path}: {problem}"[:_LONGEST_PROBLEM])
+            command = report(problem=f"host path {path.path}: {problem}"[:_MAX_PROBLEM_LENGTH])
         except Exception as error:
-            contain(f"restore {row.id}", error)
-            command = report(problem=f"host path {path.path}: unexpected error: {error!r}"[:_LONGEST_PROBLEM])
-        await insist(self._proposer, command)
+            report_error(f"restore {row.id}", error)
+            command = report(problem=f"host path {path.path}: unexpected error: {error!r}"[:_MAX_PROBLEM_LENGTH])
+        await retry_until_committed(self._proposer, command)
 
     async def _discard(self, path: PathRestore) -> None:
         try:
@@ -125,33 +125,37 @@ class NodeRestores:
     async def _work(self, row: Restore, volume: VolumeRestore) -> None:
         step, most = (
             self._load if row.is_swapped else self._keep_excluded if volume.is_fetched else self._fetch,
-            MOST_FAILURES_WHEN_LOST if row.kind == "cluster" else MOST_FAILURES,
+            MAX_FAILURES_IN_CLUSTER_RESTORE if row.kind == "cluster" else MAX_FAILURES,
         )
-        is_hopeless = not volume.is_fetched and volume.attempts >= most + MOST_INTERRUPTIONS
+        is_hopeless = not volume.is_fetched and volume.attempts >= most + MAX_INTERRUPTIONS
         problem = f"the daemon of node {self._node_id} was restarted during too many attempts"
         for failures in range(0 if is_hopeless else most):
-            await trio.sleep(min(_LONGEST_PAUSE_S, 3.0**failures - 1))
+            await trio.sleep(min(_MAX_PAUSE_S, 3.0**failures - 1))
             try:
-                await insist(self._proposer, await step(row, self._refresh(row, volume)))
+                await retry_until_committed(self._proposer, await step(row, self._refresh(row, volume)))
                 return
             except (VolumeError, StoreError, NoSuchPoint) as error:
                 log.warning("restore_attempt_failed", restore=row.id, volume=volume.name, reason=str(error))
                 problem = str(error)
-                if not _may_pass(error, failures + 1):
+                if not _is_retryable(error, failures + 1):
                     break
             except Exception as error:
                 # The stack may be stopped, and is started again only when the restore ends, so the error must be
                 # reported.
-                contain(f"restore {row.id}", error)
+                report_error(f"restore {row.id}", error)
                 problem = f"unexpected error: {error!r}"
                 break
         engine_name = self._refresh(row, volume).engine_name
-        await insist(self._proposer, ReportFetch(row.id, volume.name, engine_name, problem=problem[:_LONGEST_PROBLEM]))
+        await retry_until_committed(
+            self._proposer, ReportFetch(row.id, volume.name, engine_name, problem=problem[:_MAX_PROBLEM_LENGTH])
+        )
 
     async def _fetch(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
-        async with self._slots.take(_SLOT_PATIENCE_S):
-            engine_name, tally = await self._fetcher.name_copy(row, volume), Tally()
-            outcome = await insist(self._proposer, BeginFetch(row.id, volume.name, volume.attempts + 1, engine_name))
+        async with self._slots.take(_SLOT_TIMEOUT_S):
+            engine_name, tally = await self._fetcher.name_copy(row, volume), FetchProgress()
+            outcome = await retry_until_committed(
+                self._proposer, BeginFetch(row.id, volume.name, volume.attempts + 1, engine_name)
+            )
             if isinstance(outcome, Refusal):
                 raise VolumeBusy(outcome.message)
             report = partial(ReportFetch, row.id, volume.name, engine_name)
@@ -185,13 +189,13 @@ class NodeRestores:
     async def _load(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
         # The leader fails the restore if the database does not start.
         await self._fsm.watch.wait_until(lambda: self._fetcher.can_load(row, volume))
-        async with self._slots.take(_SLOT_PATIENCE_S):
+        async with self._slots.take(_SLOT_TIMEOUT_S):
             warnings = await self._fetcher.load(row, volume)
         return ReportFetch(row.id, volume.name, volume.engine_name, is_loaded=True, warnings=tuple(warnings))
 
 
-def _may_pass(error: Exception, failures: int) -> bool:
+def _is_retryable(error: Exception, failures: int) -> bool:
     if isinstance(error, DumpFailed):
         # The database may have restarted during the load.
-        return failures < MOST_FAILURES
+        return failures < MAX_FAILURES
     return isinstance(error, StoreError | VolumeBusy | VolumeUnreachable) and not isinstance(error, RepositoryDamaged)

@@ -36,7 +36,7 @@ from runtime.engine.docker.grpc_server import (
     Replies,
     Status,
 )
-from runtime.engine.docker.protobuf import MessageInvalid, encode_message, fields_of, get_bytes, get_text
+from runtime.engine.docker.protobuf import MessageInvalid, decode_fields, encode_message, get_bytes, get_text
 from runtime.engine.docker.ssh_agent import PrivateKey, SshAgent
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream
 
@@ -122,18 +122,18 @@ def _list_values(metadata: Metadata, key: bytes) -> list[str]:
 
 
 def _send_secret(secrets: Mapping[str, bytes], request: bytes) -> Replies:
-    value = secrets.get(get_text(dict(fields_of(request)), 1))
+    value = secrets.get(get_text(dict(decode_fields(request)), 1))
     return [Status(NOT_FOUND, "not found")] if value is None else [encode_message({1: value}), Status(OK)]
 
 
 def _check_agent(keys: Mapping[str, Sequence[PrivateKey]], request: bytes) -> Replies:
-    name = get_text(dict(fields_of(request)), 1) or "default"
+    name = get_text(dict(decode_fields(request)), 1) or "default"
     return [b"", Status(OK)] if name in keys else [Status(NOT_FOUND, f"build.ssh has no key with the ID {name}")]
 
 
 def _forward_agent(agent: SshAgent, message: bytes) -> Replies:
     try:
-        return [encode_message({1: data}) for data in agent.handle(get_bytes(dict(fields_of(message)), 1))]
+        return [encode_message({1: data}) for data in agent.handle(get_bytes(dict(decode_fields(message)), 1))]
     except ValueError as error:
         return [Status(UNKNOWN, str(error))]
 

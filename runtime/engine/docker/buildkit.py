@@ -13,8 +13,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from runtime.engine.docker.protobuf import MessageInvalid, Value, fields_of, get_text
-from runtime.engine.docker.step_cgroups import ending
+from runtime.engine.docker.protobuf import MessageInvalid, Value, decode_fields, get_text
+from runtime.engine.docker.step_cgroups import describe_exit_code
 
 _VERTEX, _LOG = 1, 3
 _EXIT_CODE = re.compile(r"exit code: (\d+)$")
@@ -50,7 +50,7 @@ class BuildLog:
                 message = base64.b64decode(document.get("aux") or "")
             except (ValueError, TypeError) as error:
                 raise MessageInvalid(str(error)) from None
-            return list(self._of_trace(message))
+            return list(self._format_trace(message))
         if self._steps:
             return []  # the engine's own name for the image
         # Output of Docker's legacy builder, or of Podman.
@@ -69,19 +69,21 @@ class BuildLog:
             return reason
         # The engine repeats the whole command before the exit code.
         code = _EXIT_CODE.search(reason)
-        return "\n".join((f"step {step.name} failed: {reason if code is None else ending(int(code[1]))}", *step.last))
+        return "\n".join(
+            (f"step {step.name} failed: {reason if code is None else describe_exit_code(int(code[1]))}", *step.last)
+        )
 
-    def _of_trace(self, message: bytes) -> Iterator[str]:
-        for number, value in fields_of(message):
+    def _format_trace(self, message: bytes) -> Iterator[str]:
+        for number, value in decode_fields(message):
             if isinstance(value, bytes) and number == _VERTEX:
-                yield from self._of_vertex(dict(fields_of(value)))
+                yield from self._format_vertex(dict(decode_fields(value)))
             elif isinstance(value, bytes) and number == _LOG:
-                yield from self._of_output(dict(fields_of(value)))
+                yield from self._format_output(dict(decode_fields(value)))
 
     def _step(self, digest: str) -> _Step:
         return self._steps.setdefault(digest, _Step(len(self._steps) + 1, "", deque(maxlen=LAST_LINES)))
 
-    def _of_vertex(self, vertex: dict[int, Value]) -> Iterator[str]:
+    def _format_vertex(self, vertex: dict[int, Value]) -> Iterator[str]:
         """Yield the log lines for a Vertex message, which reports the status of a step.
 
         Fields: 1 digest, 3 name, 4 cached, 5 started, 6 completed, 7 error.
@@ -95,18 +97,18 @@ class BuildLog:
             step.shown = True
             yield f"#{step.number} {step.name}{' CACHED' if vertex.get(4) else ''}"
         if 6 in vertex and step.rest:
-            yield from self._put(step, [step.rest])
+            yield from self._emit_lines(step, [step.rest])
             step.rest = ""
         if 7 in vertex and "canceled" not in get_text(vertex, 7):
             self._failed = step
 
-    def _of_output(self, log: dict[int, Value]) -> Iterator[str]:
+    def _format_output(self, log: dict[int, Value]) -> Iterator[str]:
         """Yield the log lines for a message with a step's output. Fields: 1 vertex, 4 msg."""
         step = self._step(get_text(log, 1))
         *lines, step.rest = (step.rest + get_text(log, 4)).split("\n")
-        yield from self._put(step, lines)
+        yield from self._emit_lines(step, lines)
 
-    def _put(self, step: _Step, lines: list[str]) -> Iterator[str]:
+    def _emit_lines(self, step: _Step, lines: list[str]) -> Iterator[str]:
         for line in lines:
             # Programs overwrite a line to show their progress; only its last state counts.
             text = line.rstrip("\r").rpartition("\r")[2]

@@ -12,7 +12,7 @@ from consensus.model.container_settings import Ulimit
 from runtime.engine.base import EngineInfo, ImageRef
 from runtime.engine.docker.build_session import DIFF_COPY, BuildSession, SessionInputs, serve_session
 from runtime.engine.docker.buildkit import BuildLog
-from runtime.engine.docker.errors import translated
+from runtime.engine.docker.errors import translate_docker_errors
 from runtime.engine.docker.image_values import image_ref
 from runtime.engine.docker.protobuf import MessageInvalid
 from runtime.engine.docker.pushes import DockerPushes
@@ -26,7 +26,7 @@ from runtime.engine.image_build import BuildOptions
 _SINCE_BUILDKIT = (1, 39)
 _SINCE_RESERVED_SPACE = (1, 48)
 
-Show = Callable[[str], Awaitable[None]]
+LogCallback = Callable[[str], Awaitable[None]]
 """A callback that receives one line of the build log."""
 
 
@@ -43,7 +43,7 @@ class DockerBuilds(DockerPushes):
 
     async def info(self) -> EngineInfo:
         """See `Engine.info`."""
-        with translated({}):
+        with translate_docker_errors({}):
             return engine_info(await self._docker.system.info(), podman=self._docker.is_podman)
 
     async def build(
@@ -52,7 +52,7 @@ class DockerBuilds(DockerPushes):
         options: BuildOptions,
         name: str,
         limits: StepLimits,
-        show: Show,
+        show: LogCallback,
         check_step: Callable[[str], Awaitable[None]] | None = None,
         *,
         inputs: SessionInputs | None = None,
@@ -70,7 +70,7 @@ class DockerBuilds(DockerPushes):
             BuildFailed: a step failed, or the Dockerfile is invalid.
             EngineError: the engine failed.
         """
-        with translated({}):
+        with translate_docker_errors({}):
             await self._docker.system.ping()
         params = {
             "t": name,
@@ -121,7 +121,7 @@ class DockerBuilds(DockerPushes):
         return await self.image(name)
 
     @asynccontextmanager
-    async def _hold_session(self, session: BuildSession, show: Show) -> AsyncIterator[str | None]:
+    async def _hold_session(self, session: BuildSession, show: LogCallback) -> AsyncIterator[str | None]:
         """Serve `session` while the context is open. Yields its id, or None if the engine accepts no session."""
         session_id, opened = secrets.token_hex(12), None
         try:
@@ -158,12 +158,12 @@ class DockerBuilds(DockerPushes):
         """
         if self.has_buildkit:
             name = "reserved-space" if self._docker.api >= _SINCE_RESERVED_SPACE else "keep-storage"
-            with translated({}):
+            with translate_docker_errors({}):
                 await self._docker.images.prune_builds(**{name: keep_bytes or None})
 
     async def image(self, name: str) -> ImageRef:
         """Inspect an image on the engine. Raises ImageNotFound."""
-        with translated({404: ImageNotFound}):
+        with translate_docker_errors({404: ImageNotFound}):
             return image_ref(await self._docker.images.inspect(name))
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from runtime.engine.docker.errors import translated
+from runtime.engine.docker.errors import translate_docker_errors
 from runtime.engine.docker_api import Docker
 
 CACHE_LABEL = "hivemind.pipeline-cache"
@@ -32,7 +32,7 @@ class DockerCaches:
 
         Raises EngineError, also if a container still uses one.
         """
-        with translated({}):
+        with translate_docker_errors({}):
             found = await self._docker.volumes.list(filters={"label": [f"{CACHE_LABEL}={node_id}"]})
             for name in [volume["Name"] for volume in found.get("Volumes") or ()]:
                 if (only is None or name in only) and name not in but:

@@ -15,8 +15,8 @@ from typing import Self
 
 from msgspec import Struct, field
 
-PIECE_BYTES = 256 * 1024
-_LATEST_S = 2**33
+CHUNK_BYTES = 256 * 1024
+_MAX_MTIME_S = 2**33
 """The upper bound for modification times. Later times do not fit into 63 bits as nanoseconds."""
 _MAX_LOOKUPS = 100_000
 _MAX_DEPTH = 2048
@@ -46,8 +46,8 @@ class Entry(Struct, kw_only=True):
 
     def read(self) -> Iterator[bytes]:
         """Yield the content in chunks. Blocks, and raises OSError."""
-        for start in range(0, self.size, PIECE_BYTES):
-            length = min(PIECE_BYTES, self.size - start)
+        for start in range(0, self.size, CHUNK_BYTES):
+            length = min(CHUNK_BYTES, self.size - start)
             if isinstance(self.content, bytes):
                 yield self.content[start : start + length]
             else:
@@ -103,7 +103,7 @@ class ContextFiles:
                 target = _split(posixpath.join("/", *path[:-1], entry.link))
                 waiting.append((self._root, (), (*target, *rest)))
             if is_whole or entry.kind == tarfile.SYMTYPE:
-                self._share(path, chosen)
+                self._copy_path_to(path, chosen)
             else:
                 waiting += [(entry.children[name], (*path, name), rest[1:]) for name in _match(entry, rest[0])]
         return chosen
@@ -119,7 +119,7 @@ class ContextFiles:
             names = sorted(entry.children, key=encode_path, reverse=True)
             waiting += [(prefix + encode_path(name), entry.children[name]) for name in names]
 
-    def _share(self, path: tuple[str, ...], other: ContextFiles) -> None:
+    def _copy_path_to(self, path: tuple[str, ...], other: ContextFiles) -> None:
         """Add `path` with its contents and its parents to `other`."""
         source, target = self._root, other._root
         for name in path[:-1]:
@@ -168,7 +168,7 @@ def _make_entry(member: tarfile.TarInfo, descriptor: int) -> Entry | None:
     kind = tarfile.REGTYPE if member.isreg() else member.type
     if member.issparse() or kind not in (tarfile.REGTYPE, tarfile.DIRTYPE, tarfile.SYMTYPE, tarfile.FIFOTYPE):
         return None
-    seconds = int(member.mtime) if 0 <= member.mtime < _LATEST_S else 0
+    seconds = int(member.mtime) if 0 <= member.mtime < _MAX_MTIME_S else 0
     entry = Entry(kind=kind, mode=member.mode & 0o7777, modified_ns=seconds * 10**9)
     if kind == tarfile.SYMTYPE:
         entry.link, entry.mode = member.linkname, 0o777

@@ -43,17 +43,17 @@ from runtime.engine.docker.errors import (
     LOG_ERRORS,
     RUNNING_ERRORS,
     VOLUME_ERRORS,
-    translated,
+    translate_docker_errors,
 )
 from runtime.engine.docker.exec import DockerExecStream, exit_code_after_eof
-from runtime.engine.docker.exec_kill import MARK, kill_marked
+from runtime.engine.docker.exec_kill import MARKER_VARIABLE, kill_marked
 from runtime.engine.docker.followed_log import open_log
 from runtime.engine.docker.images import EngineImages
 from runtime.engine.docker.json_file import json_files
 from runtime.engine.docker.networks import DockerEngineNetworks
 from runtime.engine.docker.placement import ContainerPlacer
 from runtime.engine.docker.setups import make_policy_update, read_setup
-from runtime.engine.docker.sub_paths import bound_sub_paths, make_directory, mounts_sub_paths
+from runtime.engine.docker.sub_paths import convert_sub_paths_to_binds, make_directory, mounts_sub_paths
 from runtime.engine.docker.values import (
     container_config,
     container_state,
@@ -76,7 +76,7 @@ from runtime.engine.docker.workspaces import DockerWorkspaces
 from runtime.engine.docker_api import Docker, DockerConnectionError, DockerError
 from runtime.engine.docker_api.answers import Volume, Volumes, decoded
 from runtime.engine.docker_api.multiplexed import Message
-from runtime.engine.docker_api.streams import AnswerStream
+from runtime.engine.docker_api.streams import ResponseStream
 from runtime.engine.env_file import with_env_file
 from runtime.engine.errors import (
     ContainerNotFound,
@@ -133,12 +133,12 @@ class DockerEngine:
         return DockerWorkspaces(self._docker, self._placer)
 
     async def info(self) -> EngineInfo:
-        with translated({}):
+        with translate_docker_errors({}):
             document = await self._docker.system.info()
             return engine_info(document, podman=self._docker.is_podman)
 
     async def ping(self) -> None:
-        with translated({}):
+        with translate_docker_errors({}):
             await self._docker.system.ping()
 
     def has_ended(self, running: ContainerState) -> bool:
@@ -181,12 +181,12 @@ class DockerEngine:
         await self._images.remove(image)
 
     async def create(self, spec: ContainerSpec) -> str:
-        with translated(CREATE_ERRORS):
+        with translate_docker_errors(CREATE_ERRORS):
             if self._log_driver is None:
                 self._log_driver = log_driver(await self._docker.system.info())
-            spec = replace(spec, mounts=await bound_sub_paths(self._docker, spec.mounts))
+            spec = replace(spec, mounts=await convert_sub_paths_to_binds(self._docker, spec.mounts))
             if self._docker.is_podman and self._docker.docker_host.startswith("unix:"):
-                await _check_paths(spec.mounts)
+                await _check_bind_sources(spec.mounts)
             address = "" if self._engine_address.startswith("127.") else self._engine_address
             config = container_config(
                 with_env_file(spec), self._log_driver, podman=self._docker.is_podman, address=address
@@ -197,13 +197,13 @@ class DockerEngine:
             return (await self._placer.create(config, spec.name)).id
 
     async def start(self, engine_id: str) -> None:
-        with translated(CONTAINER_ERRORS):
+        with translate_docker_errors(CONTAINER_ERRORS):
             await self._placer.start(self._docker.containers.container(engine_id))
 
     async def stop(self, engine_id: str, *, grace_s: float | None = None, signal: str | None = None) -> None:
         container = self._docker.containers.container(engine_id)
         seconds = None if grace_s is None else max(0, round(grace_s))
-        with translated(CONTAINER_ERRORS):
+        with translate_docker_errors(CONTAINER_ERRORS):
             if seconds is None:
                 seconds = stop_timeout_s(await container.show())
             if signal is None:
@@ -226,11 +226,11 @@ class DockerEngine:
         await container.stop(t=0)
 
     async def kill(self, engine_id: str, *, signal: str = "SIGKILL") -> None:
-        with translated(RUNNING_ERRORS):
+        with translate_docker_errors(RUNNING_ERRORS):
             await self._docker.containers.container(engine_id).kill(signal=signal)
 
     async def remove(self, engine_id: str, *, force: bool = False, volumes: bool = False) -> None:
-        with translated({404: ContainerNotFound, 409: ContainerRunning}):
+        with translate_docker_errors({404: ContainerNotFound, 409: ContainerRunning}):
             await self._docker.containers.container(engine_id).delete(force=force, v=volumes)
 
     async def inspect(self, engine_id: str) -> ContainerState:
@@ -238,15 +238,15 @@ class DockerEngine:
         return state
 
     async def inspect_setup(self, engine_id: str) -> ContainerSetup:
-        with translated(CONTAINER_ERRORS):
+        with translate_docker_errors(CONTAINER_ERRORS):
             return read_setup(await self._docker.containers.container(engine_id).show())
 
     async def inspect_image(self, image_id: str) -> Mapping[str, Any]:
-        with translated({404: ImageNotFound}):
+        with translate_docker_errors({404: ImageNotFound}):
             return await self._docker.images.inspect(image_id)
 
     async def set_restart_policy(self, engine_id: str, policy: str) -> None:
-        with translated(CONTAINER_ERRORS):
+        with translate_docker_errors(CONTAINER_ERRORS):
             await self._docker.containers.container(engine_id).update(make_policy_update(policy))
         # Older versions of Podman accept the request, and ignore the policy.
         if (await self.inspect_setup(engine_id)).restart_policy != policy:
@@ -264,7 +264,7 @@ class DockerEngine:
         if all(state.finished_at_s is None for state in states):
             return states
         await self.ping()
-        with translated({}):
+        with translate_docker_errors({}):
             started_s = self._podman_started_s if self._docker.is_podman else await self._fetch_start_time()
         if started_s is None:
             return states
@@ -274,7 +274,7 @@ class DockerEngine:
         ]
 
     async def _inspect(self, engine_id: str) -> ContainerState:
-        with translated(CONTAINER_ERRORS):
+        with translate_docker_errors(CONTAINER_ERRORS):
             document = await self._docker.containers.container(engine_id).show()
             state = container_state(document, self._engine_address)
         if state.status == "exited" and self._placer.cannot_start(document):
@@ -292,7 +292,7 @@ class DockerEngine:
         return replace(state, address=holder.address, address6=holder.address6, port_map=holder.port_map)
 
     async def list(self, labels: Mapping[str, str], *, seen: Iterable[ContainerState] = ()) -> Sequence[ContainerState]:
-        with translated({}):
+        with translate_docker_errors({}):
             listed = await self._docker.containers.list(all=True, filters={"label": _label_filter(labels)})
             known = {state.engine_id: state for state in seen}
             states = {c.id: known[c.id] for c in listed if c.id in known and is_unchanged(c.attrs, known[c.id])}
@@ -319,7 +319,7 @@ class DockerEngine:
     @asynccontextmanager
     async def events(self, labels: Mapping[str, str]) -> AsyncIterator[AsyncIterator[EngineEvent]]:
         filters = {"type": ["container"], "label": _label_filter(labels)}
-        with translated({}):
+        with translate_docker_errors({}):
             # The engine responds before it has subscribed this client. `since`, a time on the engine's own clock, makes
             # it send the events in between.
             info = await self._docker.system.info()
@@ -359,7 +359,7 @@ class DockerEngine:
         follow: bool = False,
     ) -> AsyncIterator[AsyncIterator[LogLines]]:
         container = self._docker.containers.container(engine_id)
-        with translated(LOG_ERRORS):
+        with translate_docker_errors(LOG_ERRORS):
             async with open_log(
                 container, self._time_s, tail=tail, since_s=since_s, until_s=until_s, follow=follow
             ) as lines:
@@ -372,7 +372,7 @@ class DockerEngine:
 
     async def _time_s(self) -> float:
         """Return the engine's current time in Unix seconds."""
-        with translated({}):
+        with translate_docker_errors({}):
             return system_time_s(await self._docker.system.info())
 
     async def stats(self, engine_id: str) -> ContainerStats:
@@ -405,7 +405,7 @@ class DockerEngine:
 
         `read` returns None for the empty sample of a container that does not run.
         """
-        with translated(RUNNING_ERRORS):
+        with translate_docker_errors(RUNNING_ERRORS):
             container = self._docker.containers.container(engine_id)
             async with container.stats(stream=False, one_shot=one_shot) as samples:
                 sample = await samples.get()
@@ -426,8 +426,8 @@ class DockerEngine:
         container, mark = self._docker.containers.container(engine_id), secrets.token_hex(8)
         exec_ = None
         try:
-            with translated(RUNNING_ERRORS), anyio.fail_after(timeout_s):
-                exec_ = await container.exec(command, environment={**(env or {}), MARK: mark})
+            with translate_docker_errors(RUNNING_ERRORS), anyio.fail_after(timeout_s):
+                exec_ = await container.exec(command, environment={**(env or {}), MARKER_VARIABLE: mark})
                 async with exec_.start() as stream:
                     while (message := await stream.read_out()) is not None:
                         output += message.data[: EXEC_OUTPUT_LIMIT_BYTES - len(output)]
@@ -450,9 +450,9 @@ class DockerEngine:
         workdir: str = "",
         kill_at_end: bool = False,
     ) -> AsyncIterator[DockerExecStream]:
-        with translated(RUNNING_ERRORS):
+        with translate_docker_errors(RUNNING_ERRORS):
             container, mark = self._docker.containers.container(engine_id), secrets.token_hex(8)
-            env = {**(env or {}), MARK: mark} if kill_at_end else env
+            env = {**(env or {}), MARKER_VARIABLE: mark} if kill_at_end else env
             exec_ = await container.exec(
                 command, stdin=True, tty=tty, environment=env, user=user, workdir=workdir or None
             )
@@ -467,16 +467,16 @@ class DockerEngine:
 
     @asynccontextmanager
     async def read_files(self, engine_id: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        with translated(FILE_ERRORS):
+        with translate_docker_errors(FILE_ERRORS):
             async with self._docker.containers.container(engine_id).get_archive(path) as pieces:
-                yield _Data(pieces)
+                yield _ArchiveChunks(pieces)
 
     async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
-        with translated(CONTAINER_ERRORS):
+        with translate_docker_errors(CONTAINER_ERRORS):
             return await read_changes(self._docker.containers.container(engine_id))
 
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
-        with translated(FILE_ERRORS):
+        with translate_docker_errors(FILE_ERRORS):
             await self._docker.containers.container(engine_id).put_archive(path, pieces)
 
     async def create_volume(
@@ -488,12 +488,12 @@ class DockerEngine:
         options: Mapping[str, str] | None = None,
     ) -> VolumeState:
         config = {"Name": name, "Labels": dict(labels), "Driver": driver, "DriverOpts": dict(options or {})}
-        with translated({404: InvalidSpec, 409: NameConflict}):
+        with translate_docker_errors({404: InvalidSpec, 409: NameConflict}):
             volume = await self._docker.volumes.create(config)
             return volume_state(decoded(Volume, await volume.show()))
 
     async def set_access(self, volume: VolumeState, access: Access, *, image: str) -> None:
-        with translated(CREATE_ERRORS):
+        with translate_docker_errors(CREATE_ERRORS):
             await set_access(self._docker, volume, access, image)
 
     @property
@@ -501,23 +501,23 @@ class DockerEngine:
         return not mounts_sub_paths(self._docker)
 
     async def make_directory(self, volume: VolumeState, path: str, *, image: str) -> None:
-        with translated(CREATE_ERRORS):
+        with translate_docker_errors(CREATE_ERRORS):
             await make_directory(self._docker, volume, path, image)
 
     async def list_volumes(self, labels: Mapping[str, str]) -> Sequence[VolumeState]:
-        with translated({}):
+        with translate_docker_errors({}):
             answer = await self._docker.volumes.list(filters={"label": _label_filter(labels)})
             return [volume_state(volume) for volume in decoded(Volumes, answer).volumes or []]
 
     async def remove_volume(self, name: str, *, force: bool = False) -> None:
-        with translated(VOLUME_ERRORS):
+        with translate_docker_errors(VOLUME_ERRORS):
             await (await self._docker.volumes.get(name)).delete(force=force)
 
     async def aclose(self) -> None:
         await self._docker.close()
 
 
-async def _check_paths(mounts: Iterable[Mount]) -> None:
+async def _check_bind_sources(mounts: Iterable[Mount]) -> None:
     """Raise PathNotFound if a bind mount's source is missing. Docker rejects such paths, but Podman creates them."""
     for mount in mounts:
         if mount.kind == "bind" and not await anyio.Path(mount.source).exists():
@@ -532,23 +532,23 @@ def _label_filter(labels: Mapping[str, str]) -> Sequence[str]:
     return [f"{name}={value}" for name, value in labels.items()]
 
 
-class _Data(AsyncIterator[bytes]):
+class _ArchiveChunks(AsyncIterator[bytes]):
     """An iterator over the chunks of a streamed archive."""
 
-    def __init__(self, messages: AnswerStream[Message]) -> None:
+    def __init__(self, messages: ResponseStream[Message]) -> None:
         self._messages = messages
 
     async def __anext__(self) -> bytes:
-        with translated(FILE_ERRORS):
+        with translate_docker_errors(FILE_ERRORS):
             return (await anext(self._messages)).data
 
 
 class _EventIterator(AsyncIterator[EngineEvent]):
-    def __init__(self, subscriber: AnswerStream[dict[str, Any]]) -> None:
+    def __init__(self, subscriber: ResponseStream[dict[str, Any]]) -> None:
         self._subscriber = subscriber
 
     async def __anext__(self) -> EngineEvent:
-        with translated({}):
+        with translate_docker_errors({}):
             document = await self._subscriber.get()
             if document is None:
                 raise EngineUnavailable("the engine ended its event stream")

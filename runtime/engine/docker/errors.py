@@ -52,7 +52,7 @@ def without_socket(message: str) -> str:
 
 
 @contextmanager
-def translated(errors: Errors) -> Iterator[None]:
+def translate_docker_errors(errors: Errors) -> Iterator[None]:
     """Translate a DockerError raised inside. `errors` maps statuses to error classes; the engine's message is kept."""
     try:
         yield

@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio
 
 from runtime.container_access import LogStreamName
-from runtime.engine.docker.errors import translated
+from runtime.engine.docker.errors import translate_docker_errors
 from runtime.engine.docker_api.answers import ExecState, decoded
 from runtime.engine.docker_api.exec import Exec, Stream
 from runtime.engine.errors import EngineError, EngineUnavailable
@@ -49,16 +49,16 @@ class DockerExecStream:
         self.has_exited = False
 
     async def send(self, data: bytes) -> None:
-        with translated({}):
+        with translate_docker_errors({}):
             await self._stream.write_in(data)
 
     async def send_eof(self) -> None:
-        with translated({}):
+        with translate_docker_errors({}):
             # With a tty, the engine also closes the output when the client closes its input.
             await (self._stream.write_in(_END_OF_FILE) if self._tty else self._stream.write_eof())
 
     async def receive(self) -> tuple[LogStreamName, bytes]:
-        with translated({}):
+        with translate_docker_errors({}):
             message = await self._stream.read_out()
         if message is None:
             self._ended = True
@@ -68,7 +68,7 @@ class DockerExecStream:
     async def resize(self, *, columns: int, rows: int) -> None:
         if self._tty:
             try:
-                with translated({}):
+                with translate_docker_errors({}):
                     await self._exec.resize(h=rows, w=columns)
             except EngineUnavailable:
                 raise
@@ -76,7 +76,7 @@ class DockerExecStream:
                 return  # The command has ended. Its output can still be read.
 
     async def exit_code(self) -> int | None:
-        with translated({}):
+        with translate_docker_errors({}):
             code = await exit_code_after_eof(self._exec) if self._ended else await _exit_code(self._exec)
         self.has_exited = code is not None
         return code

@@ -16,7 +16,7 @@ from runtime.engine.docker_api.exec import Exec
 
 log = structlog.get_logger()
 
-MARK = "HIVEMIND_EXEC"
+MARKER_VARIABLE = "HIVEMIND_EXEC"
 """The environment variable that marks the processes of a command."""
 KILL_TIMEOUT_S = 10.0
 _RETRY_S = 0.1
@@ -79,7 +79,7 @@ SCRIPT = _KILL_CHILDREN + _KILL_REST
 
 
 async def kill_marked(container: DockerContainer, command: Exec, mark: str) -> None:
-    """Kill all processes of `command` in `container`, identified by the value `mark` in the variable `MARK`.
+    """Kill all processes of `command` in `container`, identified by the value `mark` in the variable `MARKER_VARIABLE`.
 
     A busy engine may still be starting the command, so the kill is repeated until the command has ended. A failure is
     logged, not raised.
@@ -100,7 +100,7 @@ async def kill_marked(container: DockerContainer, command: Exec, mark: str) -> N
 
 async def _kill(container: DockerContainer, mark: str) -> str:
     """Run the kill script once. Returns an error message, or "" on success. Raises DockerError."""
-    killer, output = await container.exec(["/bin/sh", "-c", SCRIPT, f"{MARK}={mark}"]), ""
+    killer, output = await container.exec(["/bin/sh", "-c", SCRIPT, f"{MARKER_VARIABLE}={mark}"]), ""
     async with killer.start() as stream:
         while (message := await stream.read_out()) is not None:
             output += message.data.decode(errors="replace")

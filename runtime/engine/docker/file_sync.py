@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 from runtime.engine.docker.context_files import ContextFiles, Entry, encode_path
 from runtime.engine.docker.grpc_server import OK, UNKNOWN, Replies, Status
-from runtime.engine.docker.protobuf import encode_message, fields_of, get_text
+from runtime.engine.docker.protobuf import decode_fields, encode_message, get_text
 
 _STAT, _REQUEST, _DATA, _FINISH = range(4)
 _KINDS = {tarfile.REGTYPE: 0, tarfile.DIRTYPE: 1 << 31, tarfile.SYMTYPE: 1 << 27, tarfile.FIFOTYPE: 1 << 25}
@@ -34,7 +34,7 @@ class FileSync:
         yield encode_message({1: _STAT})
 
     def handle(self, message: bytes) -> Replies:
-        packet = dict(fields_of(message))
+        packet = dict(decode_fields(message))
         kind, index = packet.get(1), packet.get(3, 0)
         if kind == _REQUEST and isinstance(index, int) and index < len(self._listed):
             for piece in self._listed[index].read():

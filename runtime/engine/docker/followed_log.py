@@ -20,14 +20,14 @@ from itertools import pairwise
 from typing import Any
 
 from runtime.container_access import LogLine, LogLines
-from runtime.engine.docker.logs import DockerLog, count_pieces
+from runtime.engine.docker.logs import DockerLog, count_tail_chunks
 from runtime.engine.docker_api.containers import DockerContainer
 from runtime.engine.docker_api.multiplexed import Message
-from runtime.engine.docker_api.streams import AnswerStream
+from runtime.engine.docker_api.streams import ResponseStream
 from runtime.engine.errors import EngineError
 from runtime.engine.log_notices import missing_time
 
-GAP_S = 0.25
+MIN_GAP_S = 0.25
 """The shortest pause between timestamps that is checked for missing lines. Filling a 10 MiB log file takes longer."""
 REMEMBERED_LINES = 400_000
 """How many lines' timestamps are remembered to detect repeats.
@@ -37,15 +37,15 @@ This is more than a 10 MiB log file can hold, since each line takes 60 bytes in 
 CHECKED_BYTES = 1024 * 1024
 """After reading this much since the last check, every pause is checked, even if the reader kept up: Docker may have
 switched files."""
-_DISORDER_S = 0.001
+_MAX_DISORDER_S = 0.001
 """How far the times of stdout and stderr may be out of order: two threads write them."""
 _NEAR_LINES = 1000
-"""The maximum number of lines assumed to be written within `_DISORDER_S`."""
-_EQUAL_S = 1e-6
+"""The maximum number of lines assumed to be written within `_MAX_DISORDER_S`."""
+_TIMESTAMP_TOLERANCE_S = 1e-6
 """The maximum rounding error of a float timestamp against the engine's nanoseconds. Rereading gives the same float."""
 
 
-class _Repeats:
+class _DuplicateFilter:
     """Drops repeated lines, but keeps new lines whose times are older because the engine's clock was set back."""
 
     def __init__(self) -> None:
@@ -72,11 +72,11 @@ class _Repeats:
             late_s = newest.timestamp_s - written_s
             if self._repeating or line == newest:
                 return False
-            known = self._times if late_s > _DISORDER_S else self._times[-_NEAR_LINES:]
+            known = self._times if late_s > _MAX_DISORDER_S else self._times[-_NEAR_LINES:]
             if late_s and written_s in known:
                 self._repeating = True
                 return False
-            if late_s <= _DISORDER_S:
+            if late_s <= _MAX_DISORDER_S:
                 self._times.append(written_s)
                 return True
         self._repeating = False
@@ -112,7 +112,7 @@ class FollowedLog(AsyncIterator[LogLines]):
         self._ahead_s: float | None = None
         self._last_s: float | None = None
         self._read_s = 0.0
-        self._repeats = _Repeats()
+        self._repeats = _DuplicateFilter()
         self._held: LogLines = []
         self._ended = False
         self._unchecked_bytes = 0
@@ -161,7 +161,9 @@ class FollowedLog(AsyncIterator[LogLines]):
     def _read_again(self, last_s: float, until: LogLine | None) -> _MissedLines:
         self._unchecked_bytes = 0
         next_s = math.inf if until is None else until.timestamp_s
-        return _MissedLines(self._between(last_s - _EQUAL_S, next_s + _EQUAL_S), last_s, next_s)
+        return _MissedLines(
+            self._between(last_s - _TIMESTAMP_TOLERANCE_S, next_s + _TIMESTAMP_TOLERANCE_S), last_s, next_s
+        )
 
     async def _find_gap(self, lines: LogLines) -> int | None:
         """Return the index of the first line before which lines may be missing, or None."""
@@ -170,10 +172,10 @@ class FollowedLog(AsyncIterator[LogLines]):
         if self._last_s is None:
             self._last_s = lines[0].timestamp_s
         last_s, read_s = self._last_s, self._read_s
-        if lines[-1].timestamp_s - last_s < GAP_S:
+        if lines[-1].timestamp_s - last_s < MIN_GAP_S:
             return None
         for number, line in enumerate(lines):
-            if line.timestamp_s - last_s >= GAP_S:
+            if line.timestamp_s - last_s >= MIN_GAP_S:
                 by_s = math.inf if self._unchecked_bytes >= CHECKED_BYTES else read_s
                 if await self._existed_at(line.timestamp_s, by_s):
                     return number
@@ -209,11 +211,11 @@ async def open_log(
 ) -> AsyncIterator[AsyncIterator[LogLines]]:
     """Implements `Engine.logs`. Raises DockerError on entering and EngineError while reading."""
 
-    def stream(since_s: float | None, until_s: float | None, **options: Any) -> AnswerStream[Message]:
+    def stream(since_s: float | None, until_s: float | None, **options: Any) -> ResponseStream[Message]:
         since, until = (None if at_s is None else f"{at_s:.9f}" for at_s in (since_s, until_s))
         return container.log(timestamps=True, since=since, until=until, **options)
 
-    again: AnswerStream[Message] | None = None
+    again: ResponseStream[Message] | None = None
     end_s = math.inf if until_s is None else until_s
 
     def between(since_s: float, until_s: float) -> DockerLog:
@@ -224,7 +226,7 @@ async def open_log(
         return DockerLog(again)
 
     if tail:
-        tail = await count_pieces(tail, lambda pieces: stream(since_s, until_s, tail=pieces))
+        tail = await count_tail_chunks(tail, lambda pieces: stream(since_s, until_s, tail=pieces))
     async with stream(since_s, until_s, tail="all" if tail is None else tail, follow=follow) as messages:
         log = DockerLog(messages)
         try:
@@ -258,7 +260,7 @@ class _MissedLines(AsyncIterator[LogLines]):
             if not self._begun:
                 self._begun = True
                 first = lines[0]
-                if first.timestamp_s > self._last_s + _EQUAL_S:
+                if first.timestamp_s > self._last_s + _TIMESTAMP_TOLERANCE_S:
                     # The file that contained the last line has been deleted, perhaps with later lines.
                     missed.insert(0, missing_time(first.timestamp_s - self._last_s, first.timestamp_s))
             if missed:

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import Struct
 
 from consensus.model.image import ImageFound, repository
-from runtime.engine.base import ImageCheck, ImageLayer, ImageRef, PullProgress, StoredImage
+from runtime.engine.base import ImageHealthCheck, ImageLayer, ImageRef, PullProgress, StoredImage
 from runtime.engine.docker_api.answers import (
     Distribution,
     Healthcheck,
@@ -51,7 +51,7 @@ def image_ref(document: Mapping[str, Any]) -> ImageRef:
     )
 
 
-def _image_check(config: ImageConfig) -> ImageCheck | None:
+def _image_check(config: ImageConfig) -> ImageHealthCheck | None:
     """Return the image's health check, with the Dockerfile reference's defaults applied, or None if it has none."""
     check = config.healthcheck or Healthcheck()
     match check.test or []:
@@ -61,7 +61,7 @@ def _image_check(config: ImageConfig) -> ImageCheck | None:
             command = [*(config.shell or _SHELL), line]
         case _:
             return None
-    return ImageCheck(
+    return ImageHealthCheck(
         command=tuple(command),
         interval_s=(check.interval or 0) / 1e9 or 30.0,
         timeout_s=(check.timeout or 0) / 1e9 or 30.0,

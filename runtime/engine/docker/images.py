@@ -13,7 +13,7 @@ from consensus.model.architecture import architecture, runs
 from consensus.model.engine_support import WHOAMI_IMAGE, is_builtin
 from consensus.model.image import ImageFound, digest_in, pinned, repository
 from runtime.engine.base import HOLDER_IMAGE, ImageLayer, ImageRef, PullPolicy, PullProgress, StoredImage
-from runtime.engine.docker.errors import REGISTRY_ERRORS, translated, without_socket
+from runtime.engine.docker.errors import REGISTRY_ERRORS, translate_docker_errors, without_socket
 from runtime.engine.docker.holder import holder_archive
 from runtime.engine.docker.image_values import (
     PresentImage,
@@ -52,7 +52,7 @@ _REFUSED = ("unauthorized", "no basic auth credentials", "access denied", "acces
 _NO_PLATFORM = ("no matching manifest", "no match for platform", "no image found in")
 """The error phrases of Docker, containerd and Podman for an image index that lacks the requested platform."""
 
-_MOVING = ("Downloading", "Extracting")
+_TRANSFER_STATUSES = ("Downloading", "Extracting")
 _PROGRESS_S = 0.02
 """The interval between reads of a pull's progress.
 
@@ -84,7 +84,7 @@ class EngineImages:
             return await self._load_holder()
         if policy == "never":
             raise ImageNotFound(f"image {image} is not on this node, and its pull_policy is never")
-        _check_published(image)
+        _reject_builtin_image(image)
         try:
             await self._pull(image, login, on_progress, platform)
         except (ImageNotFound, ImagePullFailed) as error:
@@ -102,7 +102,7 @@ class EngineImages:
         Raises ForeignImage if there is none, or re-raises `failure` if the architecture was not the cause.
         """
         offered = (await self._look_up_in_registry(image, login)).architectures
-        with translated({}):
+        with translate_docker_errors({}):
             machine = engine_info(await self._docker.system.info(), podman=self._docker.is_podman).architecture
         if not offered or architecture(machine) in offered:
             raise failure
@@ -124,7 +124,7 @@ class EngineImages:
         return None
 
     async def _load_holder(self) -> ImageRef:
-        with translated({404: ImageNotFound}):
+        with translate_docker_errors({404: ImageNotFound}):
             machine = engine_info(await self._docker.system.info(), podman=self._docker.is_podman).architecture
             async with self._docker.images.import_image(holder_archive(machine)) as documents:
                 async for _ in documents:
@@ -150,7 +150,7 @@ class EngineImages:
 
     async def check_login(self, login: RegistryLogin) -> None:
         """See `Engine.check_login`."""
-        with _refusals(), translated(REGISTRY_ERRORS):
+        with _translate_refusals(), translate_docker_errors(REGISTRY_ERRORS):
             await self._docker.auth(**(_auth(login) or {}))
 
     async def in_registry(self, image: str, login: RegistryLogin | None) -> bool:
@@ -158,7 +158,7 @@ class EngineImages:
         if await digest_of(image, login) is not None:
             return True
         try:
-            with _refusals(), translated(REGISTRY_ERRORS):
+            with _translate_refusals(), translate_docker_errors(REGISTRY_ERRORS):
                 await self._docker.images.distribution(image, auth=_auth(login))
         except EngineError:
             return False
@@ -166,7 +166,7 @@ class EngineImages:
 
     async def all(self) -> Sequence[StoredImage]:
         """See `Engine.list_images`."""
-        with translated({}):
+        with translate_docker_errors({}):
             # Containers first: an image that gets its first container in between then counts as unused, but the engine
             # does not remove it.
             containers = await self._docker.containers.list(all=True)
@@ -175,16 +175,16 @@ class EngineImages:
 
     async def layers(self, image_id: str) -> Sequence[ImageLayer]:
         """See `Engine.image_layers`."""
-        with translated({404: ImageNotFound}):
+        with translate_docker_errors({404: ImageNotFound}):
             document = await self._docker.images.inspect(image_id)
             return image_layers(document, await self._docker.images.history(image_id))
 
     @asynccontextmanager
     async def export(self, image_id: str) -> AsyncIterator[AsyncIterator[bytes]]:
         """See `Engine.export_image`."""
-        with translated({404: ImageNotFound}):
+        with translate_docker_errors({404: ImageNotFound}):
             async with self._docker.images.export_image(image_id) as messages:
-                yield _Pieces(messages)
+                yield _ExportChunks(messages)
 
     async def load(self, archive: AsyncIterator[bytes], image_id: str, name: str) -> None:
         """Load an archive of `image_id` from another engine's `export`, and tag it as `name`. Raises EngineError.
@@ -193,7 +193,7 @@ class EngineImages:
         or index in the containerd store.
         """
         repo, _, tag = name.rpartition(":")
-        with translated({404: ImageNotFound}):
+        with translate_docker_errors({404: ImageNotFound}):
             async with self._docker.images.import_image(archive) as documents:
                 loaded = [each async for document in documents for each in list_loaded_ids(document)]
             # The message with the loaded id is not a documented part of the API.
@@ -201,7 +201,7 @@ class EngineImages:
 
     async def remove(self, image: StoredImage) -> None:
         """See `Engine.remove_image`."""
-        with translated({404: ImageNotFound, 409: ImageInUse}):
+        with translate_docker_errors({404: ImageNotFound, 409: ImageInUse}):
             # Without `force`, an id with names in several repositories is refused. With it, the image would be removed
             # although stopped containers use it.
             for name in (*image.names, *image.digests):
@@ -215,21 +215,21 @@ class EngineImages:
 
     async def _present(self, image: str) -> PresentImage | None:
         try:
-            with translated({404: ImageNotFound}):
+            with translate_docker_errors({404: ImageNotFound}):
                 document = await self._docker.images.inspect(image)
                 return present_image(image, document, api=self._docker.api, podman=self._docker.is_podman)
         except ImageNotFound:
             return None
 
     async def _look_up_in_registry(self, image: str, login: RegistryLogin | None) -> ImageFound:
-        _check_published(image)
+        _reject_builtin_image(image)
         # Cache per set of credentials, because other credentials may have no access.
         key = (image, "" if login is None else login.source)
         known = self._registry_images.get(key)
         # Asking the engine counts as a pull, so first check whether the tag still has the known digest.
         if known is not None and known.digest in (digest_in(image), await digest_of(image, login)):
             return known
-        with _refusals(), translated(REGISTRY_ERRORS):
+        with _translate_refusals(), translate_docker_errors(REGISTRY_ERRORS):
             document = await self._docker.images.distribution(image, auth=_auth(login))
             current = self._registry_images[key] = image_found(document)
         return current
@@ -246,7 +246,7 @@ class EngineImages:
                         progress = meter.add(step)
                         if on_progress is not None:
                             on_progress(progress)
-                    if progress.status in _MOVING:
+                    if progress.status in _TRANSFER_STATUSES:
                         await anyio.sleep(_PROGRESS_S)
         except DockerConnectionError as error:
             raise EngineUnavailable(error.message) from error
@@ -260,7 +260,7 @@ class EngineImages:
             raise (ImageNotFound if unknown else ImagePullFailed)(message) from error
 
 
-class _Pieces(AsyncIterator[bytes]):
+class _ExportChunks(AsyncIterator[bytes]):
     def __init__(self, messages: AsyncIterator[Message]) -> None:
         self._messages = messages
 
@@ -268,14 +268,14 @@ class _Pieces(AsyncIterator[bytes]):
         return (await anext(self._messages)).data
 
 
-def _check_published(image: str) -> None:
+def _reject_builtin_image(image: str) -> None:
     """Reject the embedded engine's built-in image: a registry could only have an unrelated image of that name."""
     if is_builtin(image):
         raise InvalidSpec(f"{WHOAMI_IMAGE} is part of the process engine. With Docker, use an image such as nginx")
 
 
 @contextmanager
-def _refusals() -> Iterator[None]:
+def _translate_refusals() -> Iterator[None]:
     """Raise RegistryRefused for denied access, even if the engine reports it as an internal failure."""
     try:
         yield

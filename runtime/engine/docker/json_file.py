@@ -19,17 +19,17 @@ from runtime.container_access import LogLines
 from runtime.engine.docker.logs import LineJoiner
 from runtime.engine.docker_api.multiplexed import Message
 
-_AT_ONCE = 1000
+_BATCH_SIZE = 1000
 _NANOSECONDS = len("2026-01-02T15:04:05.123456789")
 
 
-class _Piece(Struct, frozen=True):
+class _LogRecord(Struct, frozen=True):
     time: str
     log: str = ""
     stream: str = "stdout"
 
 
-_decoder = msgspec.json.Decoder(_Piece)
+_decoder = msgspec.json.Decoder(_LogRecord)
 
 
 def json_files(folder: Path) -> list[Path]:
@@ -50,7 +50,7 @@ def read_json_files(paths: Sequence[Path]) -> Iterator[LogLines]:
     joiner = LineJoiner()
     for path in paths:
         with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
-            while rows := list(islice(file, _AT_ONCE)):
+            while rows := list(islice(file, _BATCH_SIZE)):
                 if lines := joiner.take([message for row in rows if (message := _message(row)) is not None]):
                     yield lines
     if lines := joiner.close():

@@ -10,13 +10,13 @@ from collections.abc import AsyncIterator, Callable, Sequence
 
 from runtime.container_access import LogLine, LogLines, LogStreamName
 from runtime.engine.base import LINE_LIMIT_BYTES
-from runtime.engine.docker.errors import LOG_ERRORS, translated
+from runtime.engine.docker.errors import LOG_ERRORS, translate_docker_errors
 from runtime.engine.docker_api.errors import DockerAnswerError
 from runtime.engine.docker_api.multiplexed import Message
-from runtime.engine.docker_api.streams import AnswerStream
+from runtime.engine.docker_api.streams import ResponseStream
 from runtime.engine.docker_api.times import unix_seconds
 
-_MOST_PIECES = LINE_LIMIT_BYTES // (16 * 1024)
+_MAX_CHUNKS_PER_LINE = LINE_LIMIT_BYTES // (16 * 1024)
 _SECOND = len("2026-01-02T15:04:05.")
 _STAMP = len("2026-01-02T15:04:05.123456789Z")
 
@@ -38,7 +38,7 @@ class LineJoiner:
                 line = text[:-2] if text.endswith(b"\r\n") else text[:-1]
                 lines.append(LogLine(_stream(message), self._time_s(stamp), line))
             else:
-                self._add_piece(message, stamp, text, lines)
+                self._add_chunk(message, stamp, text, lines)
         return lines
 
     def close(self) -> LogLines:
@@ -46,7 +46,7 @@ class LineJoiner:
         unfinished, self._unfinished = self._unfinished, {}
         return [LogLine(_NAMES[stream], time_s, bytes(text)) for stream, (time_s, text) in unfinished.items()]
 
-    def _add_piece(self, message: Message, stamp: bytes, text: bytes, lines: LogLines) -> None:
+    def _add_chunk(self, message: Message, stamp: bytes, text: bytes, lines: LogLines) -> None:
         time_s, line = self._unfinished.pop(message.stream, (self._time_s(stamp), bytearray()))
         line += text
         ended = line.endswith(b"\n")
@@ -70,7 +70,7 @@ class LineJoiner:
         return self._second_s + int(stamp[_SECOND:-1]) / 1_000_000_000
 
 
-async def count_pieces(lines: int, opened: Callable[[int], AnswerStream[Message]]) -> int:
+async def count_tail_chunks(lines: int, opened: Callable[[int], ResponseStream[Message]]) -> int:
     """Return the number of chunks in the log's last `lines` lines, because the engine's `tail` counts chunks.
 
     `opened(n)` opens a stream of the log's last n chunks. Raises DockerError.
@@ -87,7 +87,7 @@ async def count_pieces(lines: int, opened: Callable[[int], AnswerStream[Message]
             passed += is_end or number == 0
             if passed > lines:
                 return number
-        if len(ends) < requested or requested > lines * _MOST_PIECES:
+        if len(ends) < requested or requested > lines * _MAX_CHUNKS_PER_LINE:
             return len(ends)
         requested *= 8
 
@@ -95,12 +95,12 @@ async def count_pieces(lines: int, opened: Callable[[int], AnswerStream[Message]
 class DockerLog(AsyncIterator[LogLines]):
     """The lines of a log stream, as `Engine.logs` returns them."""
 
-    def __init__(self, messages: AnswerStream[Message]) -> None:
+    def __init__(self, messages: ResponseStream[Message]) -> None:
         self._messages = messages
         self._lines = LineJoiner()
 
     async def __anext__(self) -> LogLines:
-        with translated(LOG_ERRORS):
+        with translate_docker_errors(LOG_ERRORS):
             while messages := await self._messages.get_all():
                 try:
                     lines = self._lines.take(messages)

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from runtime.engine.docker.errors import CONTAINER_ERRORS, translated
+from runtime.engine.docker.errors import CONTAINER_ERRORS, translate_docker_errors
 from runtime.engine.docker_api import Docker, DockerError
 from runtime.engine.docker_api.answers import Container, Network, Subnet, decoded
 
@@ -15,7 +15,7 @@ _BRIDGE_NAME = "com.docker.network.bridge.name"
 _MTU = "com.docker.network.driver.mtu"
 _MASQUERADE = "com.docker.network.bridge.enable_ip_masquerade"
 _GATEWAY_MODES = ("com.docker.network.bridge.gateway_mode_ipv4", "com.docker.network.bridge.gateway_mode_ipv6")
-_CLOSED_SINCE = (1, 48)
+_DROPS_ROUTED_PACKETS_SINCE = (1, 48)
 """The API version of Docker 28, which drops packets routed to a container unless the gateway mode is `nat-unprotected`.
 Docker 27 rejects this mode, and older versions have no gateway modes."""
 
@@ -56,7 +56,7 @@ class DockerEngineNetworks:
 
     async def find(self, name: str) -> NetworkState | None:
         """Return the network with this name, or None."""
-        with translated({}):
+        with translate_docker_errors({}):
             try:
                 network = decoded(Network, await self._docker.networks.inspect(name))
             except DockerError as error:
@@ -66,13 +66,13 @@ class DockerEngineNetworks:
         return NetworkState(_spec(network), tuple(network.containers or {}))
 
     async def create(self, spec: NetworkSpec) -> None:
-        with translated({}):
+        with translate_docker_errors({}):
             version = _version(await self._docker.system.ping())
-            await self._docker.networks.create(_config(spec, closed=version >= _CLOSED_SINCE))
+            await self._docker.networks.create(_config(spec, closed=version >= _DROPS_ROUTED_PACKETS_SINCE))
 
     async def remove(self, name: str) -> None:
         """Remove the network, if it exists. Raises EngineError while containers are attached."""
-        with translated({}):
+        with translate_docker_errors({}):
             try:
                 await (await self._docker.networks.get(name)).delete()
             except DockerError as error:
@@ -81,7 +81,7 @@ class DockerEngineNetworks:
 
     async def pid(self, engine_id: str) -> int | None:
         """Return the host pid of the container's main process, or None if the container is not running."""
-        with translated(CONTAINER_ERRORS):
+        with translate_docker_errors(CONTAINER_ERRORS):
             shown = decoded(Container, await self._docker.containers.container(engine_id).show())
         return shown.state.pid or None
 

@@ -11,25 +11,25 @@ import structlog
 from runtime.engine.docker_api import Docker, DockerError
 from runtime.engine.docker_api.answers import Container, Isolation, decoded
 from runtime.engine.docker_api.containers import DockerContainer
-from runtime.engine.reserve import Limits, Placement, Reserve
+from runtime.engine.reserve import CgroupPlacement, Limits, Reserve
 
 log = structlog.get_logger()
 
 
-def read_placement(info: Mapping[str, Any], docker_host: str) -> Placement:
+def read_placement(info: Mapping[str, Any], docker_host: str) -> CgroupPlacement:
     """Determine from the response of GET /info whether and how containers can share a parent cgroup."""
     engine = decoded(Isolation, info)
     # A socket may also lead into a virtual machine, as that of Docker Desktop does.
     if not docker_host.startswith("unix:") or engine.kernel_version not in (None, os.uname().release):
-        return Placement(obstacle="the engine runs on another machine")
+        return CgroupPlacement(obstacle="the engine runs on another machine")
     if any("name=rootless" in option for option in engine.security_options or ()):
-        return Placement(obstacle="the engine is rootless")
+        return CgroupPlacement(obstacle="the engine is rootless")
     if engine.cgroup_driver not in ("cgroupfs", "systemd"):
-        return Placement(obstacle=f"the engine's cgroup driver is {engine.cgroup_driver or 'unknown'}")
-    return Placement(uses_systemd=engine.cgroup_driver == "systemd")
+        return CgroupPlacement(obstacle=f"the engine's cgroup driver is {engine.cgroup_driver or 'unknown'}")
+    return CgroupPlacement(uses_systemd=engine.cgroup_driver == "systemd")
 
 
-def cgroup_parent(placement: Placement) -> str:
+def cgroup_parent(placement: CgroupPlacement) -> str:
     """Return the value for Docker's CgroupParent: a systemd slice name or a cgroup path."""
     return placement.group if placement.uses_systemd else f"/{placement.group}"
 
@@ -43,7 +43,7 @@ class ContainerPlacer:
     def __init__(self, docker: Docker, reserve: Reserve | None) -> None:
         self._docker = docker
         self._reserve = reserve
-        self._placement: Placement | None = None
+        self._placement: CgroupPlacement | None = None
         self._is_refused = self._is_confirmed = False
 
     async def follow(self, info: Mapping[str, Any]) -> None:
@@ -71,10 +71,10 @@ class ContainerPlacer:
                 raise
             refusal = error.message
         container = await create(config)
-        self._refuse(f"the engine refuses the cgroup: {refusal}")
+        self._disable_reserve(f"the engine refuses the cgroup: {refusal}")
         return container
 
-    async def _prepare(self, find_limits: Callable[[Reserve, Placement], Awaitable[Limits]]) -> dict[str, Any]:
+    async def _prepare(self, find_limits: Callable[[Reserve, CgroupPlacement], Awaitable[Limits]]) -> dict[str, Any]:
         """Return the HostConfig fields that put a container under the parent cgroup."""
         if self._reserve is None or self._is_refused:
             return {}
@@ -84,7 +84,7 @@ class ContainerPlacer:
         limits = await find_limits(self._reserve, placement)
         if not limits.amounts:
             return {}
-        pids = {} if limits.pids_of_one is None else {"PidsLimit": limits.pids_of_one}
+        pids = {} if limits.pids_per_container is None else {"PidsLimit": limits.pids_per_container}
         return {"CgroupParent": cgroup_parent(placement), **pids}
 
     async def start(self, container: DockerContainer) -> None:
@@ -100,7 +100,7 @@ class ContainerPlacer:
             return
         shown = decoded(Container, await container.show())
         if shown.state.status == "running" and shown.host_config.cgroup_parent == parent:
-            self._refuse("the engine's containers are not in the cgroups that the daemon sees")
+            self._disable_reserve("the engine's containers are not in the cgroups that the daemon sees")
 
     def cannot_start(self, document: Mapping[str, Any]) -> bool:
         """Return whether a stopped container's parent cgroup is a path, which the current systemd driver rejects.
@@ -109,8 +109,8 @@ class ContainerPlacer:
         """
         if self._placement is None or not self._placement.uses_systemd:
             return False
-        return decoded(Container, document).host_config.cgroup_parent == cgroup_parent(Placement())
+        return decoded(Container, document).host_config.cgroup_parent == cgroup_parent(CgroupPlacement())
 
-    def _refuse(self, reason: str) -> None:
+    def _disable_reserve(self, reason: str) -> None:
         self._is_refused = True
         log.warning("reserve_not_kept", reason=reason)

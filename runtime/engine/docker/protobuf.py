@@ -16,7 +16,7 @@ class MessageInvalid(ValueError):
     """The data is not a valid BuildKit protobuf message."""
 
 
-def fields_of(message: bytes) -> Iterator[tuple[int, Value]]:
+def decode_fields(message: bytes) -> Iterator[tuple[int, Value]]:
     """Yield `(field number, value)` for each field of a protobuf message. Raises MessageInvalid."""
     position = 0
     while position < len(message):

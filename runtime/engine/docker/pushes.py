@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from runtime.engine.docker.errors import translated
+from runtime.engine.docker.errors import translate_docker_errors
 from runtime.engine.docker_api import Docker, DockerError
 from runtime.engine.docker_api.answers import Image, decoded
 from runtime.engine.docker_api.errors import DockerConnectionError
@@ -20,19 +20,19 @@ class DockerPushes:
 
     async def image_id(self, name: str) -> str:
         """Return the id of the named image. Raises ImageNotFound."""
-        with translated({404: ImageNotFound}):
+        with translate_docker_errors({404: ImageNotFound}):
             return decoded(Image, await self._docker.images.inspect(name)).id
 
     async def tag(self, image: str, names: Sequence[str]) -> None:
         """Tag an image with each of `names`. Raises EngineError."""
-        with translated({404: ImageNotFound}):
+        with translate_docker_errors({404: ImageNotFound}):
             for name in names:
                 repository, _, tag = name.rpartition(":")
                 await self._docker.images.tag(image, repository, tag=tag)
 
     async def untag(self, name: str) -> None:
         """Remove a tag, and also its image if that was the image's last tag. Raises EngineError."""
-        with translated({404: ImageNotFound}):
+        with translate_docker_errors({404: ImageNotFound}):
             await self._docker.images.delete(name)
 
     async def push(self, name: str, login: RegistryLogin) -> None:

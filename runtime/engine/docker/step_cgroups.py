@@ -24,14 +24,14 @@ from msgspec.structs import replace
 from runtime import oom_scores
 from runtime.engine.cgroups import Cgroups
 
-MOST_PROCESSES = 4096
+MAX_PROCESSES = 4096
 CPU_SHARES = 256
 """The CPU weight of build steps: a quarter of the default, so that the node's apps take priority."""
 OOM_SCORE = oom_scores.HELPER
 """The OOM score adjustment that makes the kernel kill build steps before apps."""
 PERIOD_US = 100_000
-_LEAST_QUOTA_US = 1000
-_LOOK_S = 0.1
+_MIN_QUOTA_US = 1000
+_POLL_S = 0.1
 _KILLED = 137
 _STEPS = ("*/buildkit/*", "*.slice:docker:*", "*.slice/*.slice:docker:*")
 _STEPS_V1 = ("*/buildkit/*", "*.slice:docker:*", "*.slice/*.service/*.slice:docker:*")
@@ -46,10 +46,10 @@ class StepLimits(Struct, frozen=True):
     @property
     def cpu_quota_us(self) -> int:
         """The CPU time allowed in each `PERIOD_US`."""
-        return max(_LEAST_QUOTA_US, round(self.cpu_cores * PERIOD_US))
+        return max(_MIN_QUOTA_US, round(self.cpu_cores * PERIOD_US))
 
 
-def ending(code: int) -> str:
+def describe_exit_code(code: int) -> str:
     """Describe a failed step's exit code for the user."""
     if code == _KILLED:
         return f"exit code {code}: it was killed, most likely because it exceeded its memory limit"
@@ -76,19 +76,19 @@ class StepCgroups:
         limited: dict[Path, StepLimits] = {}
         while True:
             limited = await anyio.to_thread.run_sync(self._limit_all, limits, limited)
-            await anyio.sleep(_LOOK_S)
+            await anyio.sleep(_POLL_S)
 
     def _limit_all(self, limits: StepLimits, limited: dict[Path, StepLimits]) -> dict[Path, StepLimits]:
         """Apply limits to all running steps, and return those applied by cgroup. `limited` is the previous result."""
         steps = list(self._steps())
         each = limits
         if len(steps) > 1:
-            self._end_largest(steps, limits.memory_bytes)
+            self._kill_largest(steps, limits.memory_bytes)
             if limits.cpu_cores < (os.cpu_count() or 1):
                 each = replace(limits, cpu_cores=limits.cpu_cores / len(steps))
         return {step: each for step in steps if limited.get(step) == each or self._limit(step, each)}
 
-    def _end_largest(self, steps: list[Path], most_bytes: int) -> None:
+    def _kill_largest(self, steps: list[Path], most_bytes: int) -> None:
         """Kill the step that uses the most memory, if all steps together exceed `most_bytes`."""
         used = {step: self._cgroups.memory_bytes(self._group(step)) for step in steps}
         if sum(used.values()) <= most_bytes:
@@ -142,7 +142,7 @@ def _files(limits: StepLimits) -> dict[str, int | str]:
         "cpu.max": f"{limits.cpu_quota_us} {PERIOD_US}",
         # As Docker converts CPU_SHARES.
         "cpu.weight": 1 + (CPU_SHARES - 2) * 9999 // 262142,
-        "pids.max": MOST_PROCESSES,
+        "pids.max": MAX_PROCESSES,
     }
 
 
@@ -154,5 +154,5 @@ def _files_v1(limits: StepLimits) -> dict[str, int | str]:
         "cpu.cfs_quota_us": limits.cpu_quota_us,
         "cpu.cfs_period_us": PERIOD_US,
         "cpu.shares": CPU_SHARES,
-        "pids.max": MOST_PROCESSES,
+        "pids.max": MAX_PROCESSES,
     }

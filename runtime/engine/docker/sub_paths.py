@@ -30,14 +30,14 @@ def mounts_sub_paths(docker: Docker) -> bool:
     return docker.api >= _SINCE
 
 
-async def bound_sub_paths(docker: Docker, mounts: tuple[Mount, ...]) -> tuple[Mount, ...]:
+async def convert_sub_paths_to_binds(docker: Docker, mounts: tuple[Mount, ...]) -> tuple[Mount, ...]:
     """Replace sub-path mounts with bind mounts if the engine lacks native support. Raises DockerError."""
     if mounts_sub_paths(docker) or not any(mount.sub_path for mount in mounts):
         return mounts
-    return tuple([await _bound(docker, mount) if mount.sub_path else mount for mount in mounts])
+    return tuple([await _convert_to_bind(docker, mount) if mount.sub_path else mount for mount in mounts])
 
 
-async def _bound(docker: Docker, mount: Mount) -> Mount:
+async def _convert_to_bind(docker: Docker, mount: Mount) -> Mount:
     volume = volume_state(decoded(Volume, await (await docker.volumes.get(mount.source)).show()))
     if volume.on_demand:
         raise _unsupported(docker, mount.sub_path)

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from consensus.model.container_values import HOST_GATEWAY
 from consensus.model.devices import NVIDIA
-from consensus.model.mounts import normal
+from consensus.model.mounts import normalize_path
 from runtime.container_access import ContainerStats
 from runtime.engine.base import (
-    OF_CONTAINER,
+    CONTAINER_MODE_PREFIX,
     ContainerSpec,
     ContainerState,
     ContainerStatus,
@@ -31,7 +31,7 @@ from runtime.engine.base import (
     find_bound_path,
 )
 from runtime.engine.docker_api.answers import (
-    Clock,
+    ClockAndLogInfo,
     Container,
     ContainerSummary,
     CpuStats,
@@ -62,7 +62,7 @@ _STATUSES: Mapping[str, ContainerStatus] = {
 _PODMAN_ACTIONS = {"died": "die", "remove": "destroy"}
 _DEFAULT_LOG_DRIVER = "json-file"
 _ALL_PATHS = "systempaths=unconfined"
-_PART_OF_VOLUME = re.compile(r"/volumes/([^/]+)/_data/|/pool/root/volumes/([^/]+)/data/")
+_VOLUME_SUB_PATH = re.compile(r"/volumes/([^/]+)/_data/|/pool/root/volumes/([^/]+)/data/")
 _RANDOM_NAME = re.compile(r"[0-9a-f]{64}")
 _SHARES_PER_CORE = 1024
 _MIN_SHARES = 2
@@ -122,7 +122,7 @@ def _host_config(spec: ContainerSpec, *, podman: bool) -> dict[str, Any]:
     }
     if spec.network:
         host["NetworkMode"] = spec.network
-    host |= _given(
+    host |= _drop_unset(
         {
             "Dns": list(spec.dns),
             "DnsSearch": list(spec.dns_search),
@@ -177,7 +177,7 @@ def _isolation(spec: ContainerSpec, *, podman: bool) -> dict[str, Any]:
         "OomScoreAdj": spec.oom_score_adj,
         "Init": spec.init,
     }
-    return _given(settings) | paths
+    return _drop_unset(settings) | paths
 
 
 def make_device_request(names: Sequence[str], *, has_cdi: bool) -> dict[str, Any]:
@@ -199,7 +199,7 @@ def make_device_request(names: Sequence[str], *, has_cdi: bool) -> dict[str, Any
     }
 
 
-def _given(settings: dict[str, Any]) -> dict[str, Any]:
+def _drop_unset(settings: dict[str, Any]) -> dict[str, Any]:
     """Drop the unset settings, so that the engine can apply its own defaults."""
     return {name: value for name, value in settings.items() if value}
 
@@ -283,17 +283,17 @@ def engine_info(document: Mapping[str, Any], *, podman: bool) -> EngineInfo:
 
 def log_driver(document: Mapping[str, Any]) -> str:
     """Return the engine's default log driver from GET /info, or "" for Podman, which does not report it."""
-    return decoded(Clock, document).logging_driver or ""
+    return decoded(ClockAndLogInfo, document).logging_driver or ""
 
 
 def data_root(document: Any) -> str:
     """Return the engine's data directory from GET /info, or "" if it is not reported."""
-    return decoded(Clock, document).docker_root_dir or ""
+    return decoded(ClockAndLogInfo, document).docker_root_dir or ""
 
 
 def system_time_s(document: Mapping[str, Any]) -> float:
     """Return the engine's current time in Unix seconds, from GET /info."""
-    return decoded(Clock, document).system_time.timestamp()
+    return decoded(ClockAndLogInfo, document).system_time.timestamp()
 
 
 def network_created_s(network: Mapping[str, Any]) -> float | None:
@@ -348,16 +348,16 @@ def _image_volumes(container: Container) -> dict[str, str]:
 
     Requested mounts are excluded, because the volumes from `_tmpfs` have random names too.
     """
-    requested = {normal(mount.target) for mount in container.host_config.mounts or ()}
+    requested = {normalize_path(mount.target) for mount in container.host_config.mounts or ()}
     unnamed = (
         mount for mount in container.mounts or () if mount.type == "volume" and _RANDOM_NAME.fullmatch(mount.name)
     )
-    return {path: mount.name for mount in unnamed if (path := normal(mount.destination)) not in requested}
+    return {path: mount.name for mount in unnamed if (path := normalize_path(mount.destination)) not in requested}
 
 
 def _network_of(host: HostConfig) -> str | None:
     mode = host.network_mode
-    return mode.removeprefix(OF_CONTAINER) if mode.startswith(OF_CONTAINER) else None
+    return mode.removeprefix(CONTAINER_MODE_PREFIX) if mode.startswith(CONTAINER_MODE_PREFIX) else None
 
 
 def _writes(mount: MountPoint) -> bool:
@@ -366,7 +366,7 @@ def _writes(mount: MountPoint) -> bool:
 
 def _source(mount: MountPoint) -> str:
     """Return a mount's volume name, even for a bind-mounted subdirectory (see `sub_paths`), or else its host path."""
-    part = _PART_OF_VOLUME.search(mount.source or "")
+    part = _VOLUME_SUB_PATH.search(mount.source or "")
     return mount.name or (part[1] or part[2] if part else mount.source)
 
 

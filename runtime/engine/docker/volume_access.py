@@ -18,13 +18,13 @@ import anyio
 import anyio.to_thread
 
 from runtime import labels
-from runtime.engine.access import Access, open_directory
+from runtime.engine.access import Access, apply_access
 from runtime.engine.base import VolumeState
 from runtime.engine.docker_api import Docker, DockerError
 from runtime.engine.docker_api.containers import DockerContainer
 from runtime.engine.errors import InvalidSpec
 
-_PLACE = "hivemind-volume"
+_MOUNT_POINT = "hivemind-volume"
 
 
 def is_reachable(volume: VolumeState) -> bool:
@@ -41,7 +41,7 @@ def is_reachable(volume: VolumeState) -> bool:
 async def set_access(docker: Docker, volume: VolumeState, access: Access, image: str) -> None:
     """Implements `Engine.set_access`. Raises DockerError and OSError."""
     if is_reachable(volume) and (os.geteuid() == 0 or access.gid is access.owner is None):
-        await anyio.to_thread.run_sync(open_directory, Path(volume.path), access)
+        await anyio.to_thread.run_sync(apply_access, Path(volume.path), access)
         return
     if docker.is_podman:
         # Podman unpacks no archive into several mounts at once. But it gives a new volume to the container's user.
@@ -49,7 +49,7 @@ async def set_access(docker: Docker, volume: VolumeState, access: Access, image:
             raise InvalidSpec("fs_group: with Podman, the daemon must be root on the engine's machine")
         return
     async with _mounted(docker, volume, image) as container:
-        entry = await _entry(container, _PLACE)
+        entry = await _entry(container, _MOUNT_POINT)
         mode = access.mode_after(entry.mode)
         gid = entry.gid if access.gid is None else access.gid
         uid = entry.uid or access.owner or 0
@@ -61,7 +61,7 @@ async def set_access(docker: Docker, volume: VolumeState, access: Access, image:
 async def make_from_archive(docker: Docker, volume: VolumeState, path: str, image: str) -> None:
     """Create the directory `path` in the volume, with the owner and the permissions of the volume's own directory."""
     async with _mounted(docker, volume, image) as container:
-        model, place = await _entry(container, _PLACE), _PLACE
+        model, place = await _entry(container, _MOUNT_POINT), _MOUNT_POINT
         missing: list[tarfile.TarInfo] = []
         for part in filter(None, path.split("/")):
             place += f"/{part}"
@@ -75,8 +75,8 @@ async def make_from_archive(docker: Docker, volume: VolumeState, path: str, imag
 
 @asynccontextmanager
 async def _mounted(docker: Docker, volume: VolumeState, image: str) -> AsyncIterator[DockerContainer]:
-    """Yield a temporary container, never started, that mounts the volume at `_PLACE`."""
-    mount = {"Type": "volume", "Source": volume.name, "Target": f"/{_PLACE}", "VolumeOptions": {"NoCopy": True}}
+    """Yield a temporary container, never started, that mounts the volume at `_MOUNT_POINT`."""
+    mount = {"Type": "volume", "Source": volume.name, "Target": f"/{_MOUNT_POINT}", "VolumeOptions": {"NoCopy": True}}
     config = {
         "Image": image,
         "Cmd": ["never-started"],

@@ -11,9 +11,9 @@ from typing import Any
 import anyio
 
 from runtime.engine.docker.caches import DockerCaches
-from runtime.engine.docker.errors import translated
+from runtime.engine.docker.errors import translate_docker_errors
 from runtime.engine.docker.placement import ContainerPlacer
-from runtime.engine.docker.step_cgroups import CPU_SHARES, MOST_PROCESSES, OOM_SCORE, StepLimits
+from runtime.engine.docker.step_cgroups import CPU_SHARES, MAX_PROCESSES, OOM_SCORE, StepLimits
 from runtime.engine.docker_api import Docker, DockerError
 from runtime.engine.docker_api.containers import DockerContainer
 from runtime.engine.docker_api.exec import Stream
@@ -21,11 +21,11 @@ from runtime.engine.docker_api.multiplexed import LineParser
 from runtime.engine.errors import ImageNotFound, PathNotFound
 from runtime.labels import CLUSTER, NODE
 
-Show = Callable[[Sequence[str]], Awaitable[None]]
+OutputCallback = Callable[[Sequence[str]], Awaitable[None]]
 """A callback that receives lines of a command's output."""
 LABEL = "hivemind.workspace"
 """The label on the containers and volumes of workspaces. Its value is the node id."""
-_LONGEST_LINE = 64 * 1024
+_MAX_LINE_BYTES = 64 * 1024
 
 
 class DockerWorkspaces:
@@ -46,7 +46,7 @@ class DockerWorkspaces:
         """
         workspace = DockerWorkspace(self._docker, self._placer, node_id, name, image, place)
         try:
-            with translated({404: ImageNotFound}):
+            with translate_docker_errors({404: ImageNotFound}):
                 await self._docker.volumes.create({"Name": name, "Labels": {LABEL: node_id}})
                 holder = await workspace.create_holder()
                 await holder.put_archive("/", files)
@@ -58,7 +58,7 @@ class DockerWorkspaces:
     async def delete_all(self, node_id: str, has_ended: Callable[[str], bool]) -> None:
         """Delete the node's workspaces for whose names `has_ended` returns True. Raises EngineError."""
         filters = {"label": [f"{LABEL}={node_id}"]}
-        with translated({}):
+        with translate_docker_errors({}):
             for container in await self._docker.containers.list(all=True, filters=filters):
                 if all(has_ended(each.removeprefix("/").rpartition("-")[0]) for each in container["Names"]):
                     await _delete(container)
@@ -97,7 +97,7 @@ class DockerWorkspace:
         env: Mapping[str, str],
         mounts: Sequence[Mapping[str, Any]],
         limits: StepLimits,
-        show: Show,
+        show: OutputCallback,
     ) -> int:
         """Run `command` with the shell of `image`, and return its exit code.
 
@@ -122,11 +122,11 @@ class DockerWorkspace:
                 # Equal to Memory, it allows no swap.
                 "MemorySwap": limits.memory_bytes,
                 "Memory": limits.memory_bytes,
-                "PidsLimit": MOST_PROCESSES,
+                "PidsLimit": MAX_PROCESSES,
                 "LogConfig": {"Type": "none"},
             },
         }
-        with translated({404: ImageNotFound}):
+        with translate_docker_errors({404: ImageNotFound}):
             container = await self._placer.create(config, f"{self._name}-step", replace=True)
             try:
                 # Unlike a followed log, the attached streams never lack the last lines.
@@ -140,16 +140,16 @@ class DockerWorkspace:
 
     async def read(self, path: str = "") -> AsyncIterator[bytes]:
         """Stream a file or directory of the workspace as a tar archive. Raises EngineError."""
-        with translated({404: PathNotFound}):
+        with translate_docker_errors({404: PathNotFound}):
             holder = self._docker.containers.container(f"{self._name}-files")
             async with holder.get_archive(f"{self._place}/{path}".rstrip("/")) as pieces:
                 while (piece := await pieces.get()) is not None:
                     yield piece.data
 
 
-async def _follow(output: Stream, show: Show) -> None:
+async def _follow(output: Stream, show: OutputCallback) -> None:
     """Pass the container's output lines to `show` until the container exits."""
-    parsers = defaultdict[int, LineParser](partial(LineParser, _LONGEST_LINE))
+    parsers = defaultdict[int, LineParser](partial(LineParser, _MAX_LINE_BYTES))
     while batch := await output.read_batch():
         lines = [line for message in batch for line in parsers[message.stream].feed(message.data)]
         if lines:

@@ -18,7 +18,7 @@ from msgspec import Struct, field
 from runtime.engine.docker_api.errors import DockerAnswerError
 
 T = TypeVar("T")
-UNREADABLE = (msgspec.DecodeError, ValueError, OverflowError, RecursionError)
+DECODE_ERRORS = (msgspec.DecodeError, ValueError, OverflowError, RecursionError)
 """The exceptions raised by decoding invalid JSON, or JSON of an unexpected type."""
 
 
@@ -26,7 +26,7 @@ def decoded(kind: type[T], document: Any) -> T:
     """Validate `document` and convert it to `kind`. Raises DockerAnswerError, which names the invalid field."""
     try:
         return msgspec.convert(document, kind)
-    except UNREADABLE as error:
+    except DECODE_ERRORS as error:
         raise DockerAnswerError(str(error)) from error
 
 
@@ -83,7 +83,7 @@ class Isolation(Struct, rename="pascal"):
     security_options: list[str] | None = None
 
 
-class Clock(Struct, rename="pascal"):
+class ClockAndLogInfo(Struct, rename="pascal"):
     """The fields of GET /info for the engine's clock, log driver and data directory."""
 
     system_time: datetime

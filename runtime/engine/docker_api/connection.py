@@ -10,15 +10,15 @@ from urllib.parse import urlencode, urlsplit
 
 import msgspec
 
-from runtime.engine.docker_api.answers import UNREADABLE
-from runtime.engine.docker_api.connection_pool import Answer, ConnectionPool, Content
+from runtime.engine.docker_api.answers import DECODE_ERRORS
+from runtime.engine.docker_api.connection_pool import ConnectionPool, Content, EngineResponse
 from runtime.engine.docker_api.errors import DockerAnswerError, DockerConnectionError, DockerError
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream, TcpAddress, connect
 from runtime.engine.docker_api.podman_errors import docker_status
 
 PING = "/_ping"
 """The only path without a version prefix."""
-ANSWER_TIMEOUT_S = 120.0
+RESPONSE_TIMEOUT_S = 120.0
 """A generous timeout: on a busy machine, a create or start takes seconds, and deleting a large image tens of
 seconds.
 """
@@ -58,8 +58,8 @@ class EngineConnection:
         json: Any = None,
         content: Content | None = None,
         headers: Mapping[str, str] | None = None,
-        timeout_s: float | None = ANSWER_TIMEOUT_S,
-    ) -> Answer:
+        timeout_s: float | None = RESPONSE_TIMEOUT_S,
+    ) -> EngineResponse:
         """Send a request, and read the whole response. Raises DockerError."""
         answer = await self.open(
             method, path, params=params, json=json, content=content, headers=headers, timeout_s=timeout_s
@@ -72,7 +72,7 @@ class EngineConnection:
         body = (await self.request(method, path, **options)).body
         try:
             return msgspec.json.decode(body, type=kind)
-        except UNREADABLE as error:
+        except DECODE_ERRORS as error:
             raise DockerAnswerError(f"{method} {path}: {error}") from error
 
     async def open(
@@ -85,7 +85,7 @@ class EngineConnection:
         content: Content | None = None,
         headers: Mapping[str, str] | None = None,
         timeout_s: float | None = None,
-    ) -> Answer:
+    ) -> EngineResponse:
         """Send a request and return the response unread. The caller must close it. Raises DockerError.
 
         Args:
@@ -115,7 +115,7 @@ class EngineConnection:
             await self._read(answer)
             # A 400 that changed the negotiated version means that the engine rejected the old one: send again.
             if answer.status != 400 or api == self.api or not repeatable:
-                raise _refusal(answer)
+                raise _make_error(answer)
 
     async def _send(
         self,
@@ -124,7 +124,7 @@ class EngineConnection:
         headers: Mapping[str, str],
         content: Content | None,
         timeout_s: float | None,
-    ) -> Answer:
+    ) -> EngineResponse:
         try:
             # Ping on a new connection: an engine that shuts down still serves its old ones.
             return await self._pool.send(
@@ -133,7 +133,7 @@ class EngineConnection:
         except BrokenConnection as error:
             raise DockerConnectionError(f"no response from the Docker engine at {self.url}: {error}") from error
 
-    def _negotiate(self, answer: Answer) -> None:
+    def _negotiate(self, answer: EngineResponse) -> None:
         """Update the negotiated API version from a response.
 
         Every response names the engine's newest version, even a response that rejects the requested version.
@@ -143,7 +143,7 @@ class EngineConnection:
         if major.isdecimal() and minor.isdecimal():
             self.api, self._negotiated = min(NEWEST_API, (int(major), int(minor))), True
 
-    async def _read(self, answer: Answer) -> None:
+    async def _read(self, answer: EngineResponse) -> None:
         try:
             await answer.read()
         except BrokenConnection as error:
@@ -151,7 +151,7 @@ class EngineConnection:
 
     async def upgrade(
         self, path: str, *, params: Params | None = None, json: Any = None, headers: Mapping[str, str] | None = None
-    ) -> tuple[Answer, NetworkStream]:
+    ) -> tuple[EngineResponse, NetworkStream]:
         """POST with `Connection: Upgrade`. Returns the response, which the caller must close, and the raw
         connection.
         """
@@ -190,10 +190,10 @@ def _encode_params(params: Params) -> dict[str, str | tuple[str, ...]]:
     return encoded
 
 
-def _refusal(answer: Answer) -> DockerError:
+def _make_error(answer: EngineResponse) -> DockerError:
     try:
         document = msgspec.json.decode(answer.body)
-    except UNREADABLE:
+    except DECODE_ERRORS:
         document = None
     if isinstance(document, dict) and isinstance(document.get("message"), str):
         message = document["message"].strip()

@@ -15,14 +15,14 @@ import h11
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream
 from runtime.engine.docker_api.raw_body import RawBody
 
-MOST_IDLE, LONGEST_IDLE_S = 16, 30.0
+MAX_IDLE_CONNECTIONS, MAX_IDLE_S = 16, 30.0
 _READ_BYTES = 64 * 1024
-_LONGEST_HEAD_BYTES = 100 * 1024
+_MAX_HEAD_BYTES = 100 * 1024
 
 Content = bytes | AsyncIterator[bytes]
 
 
-class Answer:
+class EngineResponse:
     """An HTTP response whose status and headers have arrived, but whose body may be unread.
 
     Either call `read`, which fills `body`, or call `aclose` when done. Reading raises BrokenConnection.
@@ -80,7 +80,7 @@ class _Exchange(AsyncIterator[bytes]):
         self.stream = stream
         self._timeout_s = timeout_s
         self._keep = keep
-        self._http = h11.Connection(h11.CLIENT, _LONGEST_HEAD_BYTES)
+        self._http = h11.Connection(h11.CLIENT, _MAX_HEAD_BYTES)
 
     async def send(self, method: str, target: str, headers: Mapping[str, str], content: Content | None) -> None:
         try:
@@ -175,7 +175,7 @@ class ConnectionPool:
         *,
         timeout_s: float | None = None,
         own_connection: bool = False,
-    ) -> Answer:
+    ) -> EngineResponse:
         """Send a request and return its response unread. Raises BrokenConnection, and any error from `content`.
 
         Args:
@@ -187,13 +187,13 @@ class ConnectionPool:
         exchange = _Exchange(stream, timeout_s, keep=not own_connection)
         try:
             await exchange.send(method, target, headers, content)
-            return Answer(await exchange.receive_head(), exchange, self._release)
+            return EngineResponse(await exchange.receive_head(), exchange, self._release)
         except BaseException:
             await self._release(exchange)
             raise
 
     async def _take_idle(self) -> NetworkStream | None:
-        while self._idle and self._now_s() - self._idle[0][0] > LONGEST_IDLE_S:
+        while self._idle and self._now_s() - self._idle[0][0] > MAX_IDLE_S:
             await self._idle.popleft()[1].aclose()
         while self._idle:
             _, stream = self._idle.pop()
@@ -208,7 +208,7 @@ class ConnectionPool:
         if stream not in self._busy:
             return  # `aclose` has closed it.
         self._busy.remove(stream)
-        if exchange.leaves_connection_usable and len(self._idle) < MOST_IDLE:
+        if exchange.leaves_connection_usable and len(self._idle) < MAX_IDLE_CONNECTIONS:
             self._idle.append((self._now_s(), stream))
         else:
             await stream.aclose()

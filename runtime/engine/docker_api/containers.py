@@ -8,11 +8,11 @@ from typing import Any
 from urllib.parse import quote
 
 from runtime.engine.docker_api.answers import Created, decoded
-from runtime.engine.docker_api.connection import ANSWER_TIMEOUT_S, EngineConnection
+from runtime.engine.docker_api.connection import RESPONSE_TIMEOUT_S, EngineConnection
 from runtime.engine.docker_api.errors import DockerError
 from runtime.engine.docker_api.exec import Exec, Stream
 from runtime.engine.docker_api.multiplexed import Message
-from runtime.engine.docker_api.streams import AnswerStream, frame_stream, json_stream, raw_stream
+from runtime.engine.docker_api.streams import ResponseStream, frame_stream, json_stream, raw_stream
 
 
 class DockerContainers:
@@ -86,7 +86,7 @@ class DockerContainer:
             "POST",
             f"{self._path}/stop",
             params={"t": t, "signal": signal},
-            timeout_s=None if t is None or t < 0 else t + ANSWER_TIMEOUT_S,
+            timeout_s=None if t is None or t < 0 else t + RESPONSE_TIMEOUT_S,
         )
 
     async def restart(self, *, t: int | None = None) -> None:
@@ -127,7 +127,7 @@ class DockerContainer:
         follow: bool = False,
         tty: bool = False,
         **params: Any,
-    ) -> AnswerStream[Message]:
+    ) -> ResponseStream[Message]:
         """Stream the container's log, with one message for each line or chunk of a long line.
 
         `params` may have `tail`, `since`, `until` and `timestamps`. `tty` must match how the container was created,
@@ -138,7 +138,7 @@ class DockerContainer:
         stream = raw_stream if tty else frame_stream
         return stream(lambda: self._connection.open("GET", f"{self._path}/logs", params=sent), raw=True)
 
-    def stats(self, *, stream: bool = True, one_shot: bool = False) -> AnswerStream[dict[str, Any]]:
+    def stats(self, *, stream: bool = True, one_shot: bool = False) -> ResponseStream[dict[str, Any]]:
         """Stream the container's statistics, one sample per second, or a single sample if `stream` is false.
 
         `one_shot` omits the previous sample that is otherwise included for comparison, which saves a second.
@@ -189,11 +189,11 @@ class DockerContainer:
         answer = await self._connection.json(Created, "POST", f"{self._path}/exec", json=body)
         return Exec(self._connection, answer.id, tty=tty)
 
-    def changes(self) -> AnswerStream[Message]:
+    def changes(self) -> ResponseStream[Message]:
         """Stream the paths that differ from the image, as JSON bytes in `.data`. GET /containers/{id}/changes"""
         return raw_stream(lambda: self._connection.open("GET", f"{self._path}/changes"))
 
-    def get_archive(self, path: str) -> AnswerStream[Message]:
+    def get_archive(self, path: str) -> ResponseStream[Message]:
         """Stream a file or directory as a tar archive, with the bytes in `.data`. GET /containers/{id}/archive"""
         params = {"path": path}
         return raw_stream(lambda: self._connection.open("GET", f"{self._path}/archive", params=params))

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from runtime.engine.docker_api.connection import EngineConnection
-from runtime.engine.docker_api.streams import AnswerStream, json_stream
+from runtime.engine.docker_api.streams import ResponseStream, json_stream
 
 
 class DockerEvents:
@@ -21,7 +21,7 @@ class DockerEvents:
         since: float | str | None = None,
         until: float | str | None = None,
         filters: Mapping[str, Sequence[str]] | None = None,
-    ) -> AnswerStream[dict[str, Any]]:
+    ) -> ResponseStream[dict[str, Any]]:
         """Subscribe to live events: `async with docker.events.subscribe() as events: await events.get()`.
 
         The engine responds before it has subscribed the client. To miss no event, pass `since`, a time on the engine's

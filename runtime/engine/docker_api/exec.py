@@ -7,14 +7,14 @@ from types import TracebackType
 from typing import Any, Self
 
 from runtime.engine.docker_api.connection import EngineConnection
-from runtime.engine.docker_api.connection_pool import Answer
+from runtime.engine.docker_api.connection_pool import EngineResponse
 from runtime.engine.docker_api.errors import DockerConnectionError
 from runtime.engine.docker_api.multiplexed import FrameError, FrameParser, Message
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream
 
 _READ_BYTES = 64 * 1024
 
-Upgrade = Callable[[], Awaitable[tuple[Answer, NetworkStream]]]
+Upgrade = Callable[[], Awaitable[tuple[EngineResponse, NetworkStream]]]
 
 
 class Stream:
@@ -27,7 +27,7 @@ class Stream:
         self._upgrade = upgrade
         self._parser = None if tty else FrameParser()
         self._ready: list[Message] = []
-        self._answer: Answer | None = None
+        self._answer: EngineResponse | None = None
         self._network: NetworkStream | None = None
 
     async def __aenter__(self) -> Self:

@@ -11,10 +11,10 @@ from urllib.parse import quote
 import msgspec
 
 from runtime.engine.docker_api.connection import EngineConnection
-from runtime.engine.docker_api.connection_pool import Answer
+from runtime.engine.docker_api.connection_pool import EngineResponse
 from runtime.engine.docker_api.multiplexed import Message
 from runtime.engine.docker_api.network_stream import NetworkStream
-from runtime.engine.docker_api.streams import AnswerStream, json_stream, raw_stream
+from runtime.engine.docker_api.streams import ResponseStream, json_stream, raw_stream
 
 
 class DockerImages:
@@ -48,7 +48,7 @@ class DockerImages:
         tag: str | None = None,
         platform: str | None = None,
         auth: Mapping[str, str] | None = None,
-    ) -> AnswerStream[dict[str, Any]]:
+    ) -> ResponseStream[dict[str, Any]]:
         """Pull an image. Yields progress documents, and raises DockerError if the pull fails.
 
         If neither `tag` is given nor `from_image` has a tag or digest, the engine pulls all tags.
@@ -62,7 +62,7 @@ class DockerImages:
 
     def push(
         self, name: str, *, tag: str | None = None, auth: Mapping[str, str] | None = None
-    ) -> AnswerStream[dict[str, Any]]:
+    ) -> ResponseStream[dict[str, Any]]:
         """Push an image. Yields progress documents. POST /images/{name}/push"""
         headers = _registry_auth(auth or {})
         path, params = f"/images/{_quoted(name)}/push", {"tag": tag, **_podman_options(name)}
@@ -81,7 +81,7 @@ class DockerImages:
             params={"force": force, "noprune": noprune},
         )
 
-    def build(self, context: AsyncIterator[bytes] | None, **params: Any) -> AnswerStream[dict[str, Any]]:
+    def build(self, context: AsyncIterator[bytes] | None, **params: Any) -> ResponseStream[dict[str, Any]]:
         """Build an image from a tar archive. Yields the builder's documents, and raises DockerError if a step fails.
 
         Without `context`, BuildKit reads it from the session. The engine ends the build when the stream is closed.
@@ -92,7 +92,9 @@ class DockerImages:
             lambda: self._connection.open("POST", "/build", params=params, content=context, headers=headers)
         )
 
-    async def open_session(self, session_id: str, *, method: str, shared_key: str) -> tuple[Answer, NetworkStream]:
+    async def open_session(
+        self, session_id: str, *, method: str, shared_key: str
+    ) -> tuple[EngineResponse, NetworkStream]:
         """Open a BuildKit session, the connection on which BuildKit calls back to the client during a build.
 
         The caller must close it. BuildKit fetches files only through the gRPC `method` announced here, into the copy of
@@ -107,12 +109,12 @@ class DockerImages:
         """Delete the build cache that no running build uses. POST /build/prune"""
         return await self._connection.json(dict[str, Any], "POST", "/build/prune", params=params, timeout_s=None)
 
-    def import_image(self, data: bytes | AsyncIterator[bytes]) -> AnswerStream[dict[str, Any]]:
+    def import_image(self, data: bytes | AsyncIterator[bytes]) -> ResponseStream[dict[str, Any]]:
         """Load an archive made by `docker save`. Yields progress documents. POST /images/load"""
         headers = {"Content-Type": "application/x-tar"}
         return json_stream(lambda: self._connection.open("POST", "/images/load", content=data, headers=headers))
 
-    def export_image(self, name: str) -> AnswerStream[Message]:
+    def export_image(self, name: str) -> ResponseStream[Message]:
         """Stream an image as an archive for `import_image`, with the bytes in `.data`. GET /images/{name}/get"""
         return raw_stream(lambda: self._connection.open("GET", f"/images/{_quoted(name)}/get"))
 

@@ -9,20 +9,20 @@ from typing import Any, Generic, Self, TypeVar
 
 import msgspec
 
-from runtime.engine.docker_api.connection_pool import Answer
+from runtime.engine.docker_api.connection_pool import EngineResponse
 from runtime.engine.docker_api.errors import DockerConnectionError, DockerError
 from runtime.engine.docker_api.multiplexed import FrameError, FrameParser, LineParser, Message
 from runtime.engine.docker_api.network_stream import BrokenConnection
 
 Item = TypeVar("Item")
-Opener = Callable[[], Awaitable[Answer]]
+Opener = Callable[[], Awaitable[EngineResponse]]
 
 
-class AnswerStream(Generic[Item]):
+class ResponseStream(Generic[Item]):
     """A streaming response, usable as an async context manager and as an iterator over its items.
 
     The request is sent on entering the context, or else when the first item is requested. Both raise DockerError, or
-    DockerConnectionError if the connection breaks. `raw` is as in `Answer.chunks`.
+    DockerConnectionError if the connection breaks. `raw` is as in `EngineResponse.chunks`.
     """
 
     def __init__(
@@ -33,7 +33,7 @@ class AnswerStream(Generic[Item]):
         self._decode = decode
         self._pending = pending
         self._ready: deque[Item] = deque()
-        self._answer: Answer | None = None
+        self._answer: EngineResponse | None = None
         self._chunks: AsyncIterator[bytes] | None = None
         self._ended = False
 
@@ -75,7 +75,7 @@ class AnswerStream(Generic[Item]):
         if answer is not None:
             await answer.aclose()
 
-    async def _open(self) -> Answer:
+    async def _open(self) -> EngineResponse:
         if self._answer is None:
             self._answer = await self._opener()
         return self._answer
@@ -102,7 +102,7 @@ class AnswerStream(Generic[Item]):
                 raise DockerConnectionError("the engine's response was interrupted")
 
 
-def json_stream(opener: Opener, *, raw: bool = False) -> AnswerStream[dict[str, Any]]:
+def json_stream(opener: Opener, *, raw: bool = False) -> ResponseStream[dict[str, Any]]:
     """Return a stream of JSON documents, one per line.
 
     A document that reports an error, as after a failed pull, is raised as DockerError(500).
@@ -116,7 +116,7 @@ def json_stream(opener: Opener, *, raw: bool = False) -> AnswerStream[dict[str, 
                 raise DockerError(500, message)
         return documents
 
-    return AnswerStream(opener, decode, lambda: False, raw=raw)
+    return ResponseStream(opener, decode, lambda: False, raw=raw)
 
 
 def _find_error(document: dict[str, Any]) -> str | None:
@@ -129,12 +129,12 @@ def _find_error(document: dict[str, Any]) -> str | None:
     return None
 
 
-def frame_stream(opener: Opener, *, raw: bool = False) -> AnswerStream[Message]:
+def frame_stream(opener: Opener, *, raw: bool = False) -> ResponseStream[Message]:
     """Return a stream of multiplexed stdout and stderr frames."""
     frames = FrameParser()
-    return AnswerStream(opener, frames.feed, lambda: frames.pending, raw=raw)
+    return ResponseStream(opener, frames.feed, lambda: frames.pending, raw=raw)
 
 
-def raw_stream(opener: Opener, *, raw: bool = False) -> AnswerStream[Message]:
+def raw_stream(opener: Opener, *, raw: bool = False) -> ResponseStream[Message]:
     """Return a stream of unframed bytes, such as tty output or an archive. Each chunk becomes a stdout message."""
-    return AnswerStream(opener, lambda chunk: [Message(1, chunk)], lambda: False, raw=raw)
+    return ResponseStream(opener, lambda chunk: [Message(1, chunk)], lambda: False, raw=raw)

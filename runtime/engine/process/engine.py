@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from consensus.model.image import ImageFound
 from runtime import oom_scores
 from runtime.container_access import ContainerStats, LogLines
-from runtime.engine.access import Access, open_directory
+from runtime.engine.access import Access, apply_access
 from runtime.engine.base import (
     ContainerSetup,
     ContainerSpec,
@@ -273,7 +273,7 @@ class ProcessEngine:
                 _signal_group(started, number)
                 with anyio.move_on_after(task.spec.stop_grace_s if grace_s is None else grace_s):
                     await wait_ended(started.shim)
-                await self._end(started)
+                await self._kill_and_wait(started)
 
     async def kill(self, engine_id: str, *, signal: str = "SIGKILL") -> None:
         task, started = self._running(engine_id)
@@ -285,7 +285,7 @@ class ProcessEngine:
             if started := task.running():
                 if not force:
                     raise ContainerRunning(f"{task.spec.name} is running: stop it first, or force its removal")
-                await self._end(started)
+                await self._kill_and_wait(started)
             del self._tasks[task.engine_id]
             await anyio.to_thread.run_sync(task.delete)
             # The order matters: with cgroup v2 the task has a single cgroup, and the shared parent must keep its
@@ -404,7 +404,7 @@ class ProcessEngine:
 
     @asynccontextmanager
     async def read_files(self, engine_id: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        async with files.packed(self._current_run(engine_id), self._task(engine_id).root, path) as pieces:
+        async with files.open_tar_stream(self._current_run(engine_id), self._task(engine_id).root, path) as pieces:
             yield pieces
 
     async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
@@ -428,7 +428,7 @@ class ProcessEngine:
 
     async def set_access(self, volume: VolumeState, access: Access, *, image: str) -> None:
         try:
-            await anyio.to_thread.run_sync(open_directory, Path(volume.path), access)
+            await anyio.to_thread.run_sync(apply_access, Path(volume.path), access)
         except PermissionError as error:
             raise InvalidSpec(f"{error.filename}: only root can give files to group {access.gid}") from error
 
@@ -485,7 +485,7 @@ class ProcessEngine:
             raise ContainerNotRunning(f"task {engine_id} is not running")
         return run
 
-    async def _end(self, started: TaskStart) -> None:
+    async def _kill_and_wait(self, started: TaskStart) -> None:
         _signal_group(started, signals.SIGKILL)
         await wait_ended(started.shim)
 

@@ -45,7 +45,7 @@ process with threads.
 """
 
 
-def _as_task(run: TaskRun, command: Sequence[str], env: Mapping[str, str], *, tty: bool) -> list[str]:
+def _wrap_in_launcher(run: TaskRun, command: Sequence[str], env: Mapping[str, str], *, tty: bool) -> list[str]:
     """Wrap `command` in a launcher that gives it the same OOM score as tasks.
 
     Without a tty, raises FileNotFoundError if the program is missing.
@@ -79,7 +79,7 @@ class ProcessExec:
         if any("\0" in word for word in command):
             raise OSError(errno.EINVAL, "the command contains NUL")
         variables = {**run.whole_env, **({"TERM": "xterm"} if tty else {}), **(env or {})}
-        argv = _as_task(run, command, variables, tty=tty)
+        argv = _wrap_in_launcher(run, command, variables, tty=tty)
         if tty:
             ours, theirs = pty.openpty()
             pipes = [(ours, theirs)] * 3

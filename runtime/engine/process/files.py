@@ -22,9 +22,9 @@ _MESSAGE_BYTES = 300
 
 
 @asynccontextmanager
-async def packed(run: TaskRun, root: Path, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
+async def open_tar_stream(run: TaskRun, root: Path, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
     """Stream a file or directory as a tar archive, under its base name. Raises NoSuchFile or InvalidSpec."""
-    place = _place(root, path)
+    place = _resolve_path(root, path)
     if not place.is_symlink() and not place.exists():
         raise NoSuchFile(f"{path}: no such file or directory")
     if place == root:
@@ -43,7 +43,7 @@ async def packed(run: TaskRun, root: Path, path: str) -> AsyncIterator[AsyncIter
 
 async def unpack(run: TaskRun, root: Path, path: str, pieces: AsyncIterator[bytes]) -> None:
     """Unpack a tar archive into an existing directory. Raises NoSuchFile, InvalidSpec."""
-    place = _place(root, path)
+    place = _resolve_path(root, path)
     if not place.is_dir():
         raise NoSuchFile(f"{path}: no such directory")
     async with _tar(run, ["tar", "-C", str(place), "-xf", "-"]) as tar:
@@ -54,7 +54,7 @@ async def unpack(run: TaskRun, root: Path, path: str, pieces: AsyncIterator[byte
             continue
 
 
-def _place(root: Path, path: str) -> Path:
+def _resolve_path(root: Path, path: str) -> Path:
     return root if path.strip("/.") == "" and ".." not in path else inside(root, path)
 
 

@@ -34,7 +34,7 @@ def parse_record(record: bytes) -> LogLine | None:
     return LogLine("stdout" if tag == b"o" else "stderr", timestamp_s, text)
 
 
-def record_of(line: LogLine) -> bytes:
+def encode_record(line: LogLine) -> bytes:
     """Encode a log line as a record, including the newline. The inverse of `parse_record`."""
     return b"%a %s %s\n" % (line.timestamp_s, b"o" if line.stream == "stdout" else b"e", line.text)
 

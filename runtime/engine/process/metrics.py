@@ -16,7 +16,7 @@ from runtime.container_access import ContainerStats
 from runtime.engine.base import CpuTime
 
 _FIRST_INTERVAL_S = 0.25
-_OLDEST_S = 60.0
+_MAX_SAMPLE_AGE_S = 60.0
 
 
 class Usage(Struct, frozen=True):
@@ -62,11 +62,11 @@ class UsageMeter:
     async def sample(self, shim_pid: int, memory_limit_bytes: int | None) -> ContainerStats:
         """Return one statistics sample. Network usage is unknown, because tasks share the host's network."""
         before = self._last.get(shim_pid)
-        if before is None or not _FIRST_INTERVAL_S <= time.monotonic() - before.at_s <= _OLDEST_S:
+        if before is None or not _FIRST_INTERVAL_S <= time.monotonic() - before.at_s <= _MAX_SAMPLE_AGE_S:
             before = await anyio.to_thread.run_sync(tree_usage, shim_pid)
             await anyio.sleep(_FIRST_INTERVAL_S)
         now = await anyio.to_thread.run_sync(tree_usage, shim_pid)
-        oldest_s = now.at_s - _OLDEST_S
+        oldest_s = now.at_s - _MAX_SAMPLE_AGE_S
         self._last = {pid: usage for pid, usage in self._last.items() if usage.at_s > oldest_s}
         self._last[shim_pid] = now
         return ContainerStats(

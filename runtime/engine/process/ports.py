@@ -10,7 +10,7 @@ from runtime.engine.base import ContainerPort, PortProtocol
 from runtime.engine.errors import EngineBusy
 
 MANY_PORTS = 32
-_FOR_MANY = range(65535, 60999, -1), range(32767, 9999, -1), range(60999, 32767, -1)
+_BULK_PORT_RANGES = range(65535, 60999, -1), range(32767, 9999, -1), range(60999, 32767, -1)
 """The port ranges for a task with many ports, in order of preference. Linux's default ephemeral range is last."""
 _ATTEMPTS = 20
 _KINDS: Mapping[PortProtocol, socket.SocketKind] = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
@@ -32,7 +32,7 @@ def free_ports(
         wanted.setdefault(port.container_port, []).append(port.protocol)
     used = {*given, *(port.host_port for port in ports)}
     # Letting the kernel choose so many ports would use up the ephemeral source ports of the whole machine.
-    many = chain(*_FOR_MANY) if len(wanted) >= MANY_PORTS else None
+    many = chain(*_BULK_PORT_RANGES) if len(wanted) >= MANY_PORTS else None
     chosen: dict[int, int] = {}
     for container_port, protocols in wanted.items():
         earlier = [previous[container_port]] if container_port in previous else []

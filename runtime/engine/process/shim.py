@@ -117,7 +117,7 @@ def resident_bytes(pids: Iterable[int]) -> int:
     return total
 
 
-def is_over(pids: Sequence[int], limit_bytes: int) -> bool:
+def exceeds_memory_limit(pids: Sequence[int], limit_bytes: int) -> bool:
     """Return whether the processes exceed the memory limit, counting shared pages (as after a fork) once.
 
     Finding shared pages makes the kernel walk all pages. So the cheap sum, which is never lower, is checked first.
@@ -312,7 +312,7 @@ def supervise(run: Mapping[str, Any], pid: int, outputs: Sequence[Output], wake_
         if not is_limited or began_s < next_check_s:
             continue
         tree = descendants(os.getpid())
-        if not killed and memory_limit and is_over(tree, memory_limit):
+        if not killed and memory_limit and exceeds_memory_limit(tree, memory_limit):
             killed = "memory"
         elif not killed and pids_limit and len(tree) > pids_limit:
             killed = "pids"
@@ -380,7 +380,7 @@ def shim(folder: str, ready_fd: int) -> None:
     if run.get("env_file"):
         # These values are secret, so they are only in this file, which is in memory.
         with open(run["env_file"]) as file:
-            fill_in(run, json.load(file))
+            inject_secrets(run, json.load(file))
     libc = ctypes.CDLL(None)
     libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     wake_read, wake_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
@@ -408,7 +408,7 @@ def shim(folder: str, ready_fd: int) -> None:
     write_json(os.path.join(folder, "exit.json"), end)
 
 
-def fill_in(run: dict[str, Any], secrets: dict[str, str]) -> None:
+def inject_secrets(run: dict[str, Any], secrets: dict[str, str]) -> None:
     """Add the secret variables to `run` and expand references to them, as `consensus.model.secret_references` does.
 
     The logic is duplicated because this program imports nothing from the daemon. It imports `re` only if there are

@@ -9,7 +9,7 @@ import structlog
 from msgspec import Struct
 
 from runtime.engine.cgroups import CONTROLLERS, Cgroups
-from runtime.engine.reserve import GROUP, Limits, Placement, Reserve
+from runtime.engine.reserve import GROUP, CgroupPlacement, Limits, Reserve
 
 log = structlog.get_logger()
 
@@ -26,7 +26,7 @@ class TaskGroup(Struct, frozen=True):
     oom_events: str = ""
 
 
-def read_placement(cgroups: Cgroups, daemon_pid: int | str = "self") -> Placement:
+def read_placement(cgroups: Cgroups, daemon_pid: int | str = "self") -> CgroupPlacement:
     """Determine whether tasks may be moved out of the daemon's own cgroup.
 
     They may not if that cgroup or an ancestor has a limit: tasks must not escape the limits that an operator has set
@@ -37,8 +37,8 @@ def read_placement(cgroups: Cgroups, daemon_pid: int | str = "self") -> Placemen
             own = PurePath(cgroups.read_group(controller, daemon_pid))
             for group in (own, *own.parents):
                 if group.name and cgroups.read_limit(controller, str(group)) is not None:
-                    return Placement(obstacle=f"tasks stay in the daemon's cgroup, since /{group} has a limit")
-    return Placement()
+                    return CgroupPlacement(obstacle=f"tasks stay in the daemon's cgroup, since /{group} has a limit")
+    return CgroupPlacement()
 
 
 class TaskGroups:
@@ -49,7 +49,7 @@ class TaskGroups:
 
     def __init__(self, reserve: Reserve | None) -> None:
         self._reserve = reserve
-        self._placement = Placement() if reserve is None else read_placement(reserve.cgroups)
+        self._placement = CgroupPlacement() if reserve is None else read_placement(reserve.cgroups)
 
     async def ensure_limits(self) -> Limits:
         return Limits() if self._reserve is None else await self._reserve.ensure(self._placement)
@@ -62,8 +62,8 @@ class TaskGroups:
         try:
             for controller in limits.amounts:
                 cgroups.create(controller, group)
-            if limits.pids_of_one is not None and not has_pids_limit:
-                cgroups.write_limit("pids", group, limits.pids_of_one)
+            if limits.pids_per_container is not None and not has_pids_limit:
+                cgroups.write_limit("pids", group, limits.pids_per_container)
         except OSError as error:
             log.warning("reserve_not_kept", engine_id=engine_id, reason=str(error))
             return TaskGroup()

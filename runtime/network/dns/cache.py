@@ -38,7 +38,7 @@ def question_key(query: bytes) -> bytes:
     return query[2 : options + _OPT_BYTES] if query[options : options + 3] == _OPT else query[2:]
 
 
-class ClusterAnswers:
+class ClusterResponses:
     """The cache of answers for cluster names. Entries never expire: the server clears them when the state changes."""
 
     def __init__(self) -> None:
@@ -62,7 +62,7 @@ class ClusterAnswers:
         self._variants.clear()
 
 
-class _ForwardedAnswer(Struct, frozen=True):
+class _ForwardedResponse(Struct, frozen=True):
     """A cached upstream answer. `ttls` holds the offset and the value in seconds of each TTL in the message."""
 
     wire: bytes
@@ -71,11 +71,11 @@ class _ForwardedAnswer(Struct, frozen=True):
     expires_at_s: float
 
 
-class ForwardedAnswers:
+class ForwardedResponses:
     """The cache of upstream answers. Each expires with its shortest TTL, and is returned with its remaining TTLs."""
 
     def __init__(self) -> None:
-        self._answers: dict[bytes, _ForwardedAnswer] = {}
+        self._answers: dict[bytes, _ForwardedResponse] = {}
 
     def get(self, key: bytes, now_s: float) -> bytes | None:
         """Return the cached answer without its id, or None if it is missing or expired."""
@@ -99,7 +99,7 @@ class ForwardedAnswers:
             return
         if len(self._answers) >= MAX_FORWARDED_ANSWERS:
             del self._answers[next(iter(self._answers))]
-        self._answers[key] = _ForwardedAnswer(wire, found, now_s, now_s + lifetime_s)
+        self._answers[key] = _ForwardedResponse(wire, found, now_s, now_s + lifetime_s)
 
     def clear(self) -> None:
         self._answers.clear()

@@ -55,7 +55,7 @@ class Client(Struct, frozen=True):
         return own is None or not others or any(other is None or own.may_connect(other) for other in others)
 
 
-EVERYBODY = Client()
+DEFAULT_CLIENT = Client()
 
 
 class Clients:
@@ -82,7 +82,7 @@ class Clients:
         task = task_at(state, address)
         if task is None:
             of_nodes = (each for node in state.nodes.values() if node.subnet for each in node_addresses(node.subnet))
-            return None if in_overlay(state, address) and address not in of_nodes else EVERYBODY
+            return None if in_overlay(state, address) and address not in of_nodes else DEFAULT_CLIENT
         return self.describe(state, task)
 
     def list_starting(self, state: State, address: str) -> list[Client]:

@@ -27,7 +27,7 @@ from consensus.store.state import State
 from consensus.store.tables import find_namespace
 from runtime import labels
 from runtime.network.dns.addresses import network_of, parsed_subnet
-from runtime.network.dns.clients import EVERYBODY, Client
+from runtime.network.dns.clients import DEFAULT_CLIENT, Client
 from runtime.network.overlay.plan import NETWORK
 
 SUFFIX = ".local"
@@ -82,7 +82,7 @@ class Target(Struct, frozen=True):
 
 
 def targets(
-    state: State, dead: Set[str], name: str, client: Client = EVERYBODY, *, replicas: bool = False
+    state: State, dead: Set[str], name: str, client: Client = DEFAULT_CLIENT, *, replicas: bool = False
 ) -> tuple[Target, ...] | None:
     """Resolve a cluster name, given in lower case and without a trailing dot, to its addresses.
 
@@ -122,17 +122,17 @@ def find_service(state: State, name: str, client: Client) -> str | None:
 def _look_up(state: State, dead: Set[str], name: str, client: Client, *, replicas: bool) -> tuple[Target, ...] | None:
     bare = name.removesuffix(SUFFIX)
     for candidate in (name, bare) if bare != name else (name, name + SUFFIX):
-        found = _of_service(state, dead, candidate, client, replicas=replicas)
+        found = _resolve_service(state, dead, candidate, client, replicas=replicas)
         if found is None and (app := _key(state, "apps", candidate, client)) is not None:
             found = tuple(_serving_targets(state.list_app_tasks(app), state, dead))
         if found is None:
-            found = _of_task(state, dead, candidate, client)
+            found = _resolve_task(state, dead, candidate, client)
         if found is not None:
             return found
     if name == _LOCALHOST or name.endswith(f".{_LOCALHOST}"):
         # RFC 6761 §6.3: never forwarded, since a search domain may have a host of this name.
         return (Target("127.0.0.1", "::1"),)
-    return _of_container(state, dead, name, client)
+    return _resolve_container(state, dead, name, client)
 
 
 def _key(state: State, table: str, name: str, client: Client) -> str | None:
@@ -167,7 +167,7 @@ def _may_reach(state: State, table: str, key: str | None, client: Client) -> boo
     return client.may_reach(state, (state.apps[app].spec for app in apps))
 
 
-def could_be_deployed(name: str) -> bool:
+def looks_like_cluster_name(name: str) -> bool:
     """Return whether an unknown name looks like a cluster name: a single label, or a name ending in .local.
 
     Other networks use such names too.
@@ -212,39 +212,41 @@ def task_name(target: Target) -> str:
     return f"{target.task_id}{SUFFIX}"
 
 
-def _of_service(
+def _resolve_service(
     state: State, dead: Set[str], name: str, client: Client, *, replicas: bool
 ) -> tuple[Target, ...] | None:
     key = _key(state, "services", name, client)
     if key is not None:
         service = state.services[key]
-        return _of_replicas(state, dead, service) if replicas else _of_name(state, dead, service, client)
+        return (
+            _resolve_replicas(state, dead, service) if replicas else _resolve_plain_name(state, dead, service, client)
+        )
     for prefix in (_VIRTUAL, _REPLICAS):
         bare = name.removeprefix(prefix)
         keys = (_key(state, "services", each, client) for each in (bare, bare + SUFFIX))
         if bare != name and (key := next((key for key in keys if key is not None), None)) is not None:
             service = state.services[key]
             if prefix == _REPLICAS:
-                return _of_replicas(state, dead, service)
+                return _resolve_replicas(state, dead, service)
             return (Target(service.virtual_ip),) if service.virtual_ip else ()
     return None
 
 
-def _of_name(state: State, dead: Set[str], service: Service, client: Client) -> tuple[Target, ...]:
+def _resolve_plain_name(state: State, dead: Set[str], service: Service, client: Client) -> tuple[Target, ...]:
     """Resolve a service's plain name, to either its virtual address or its replicas."""
-    if service.virtual_ip and _has_own_ports(state, service.name):
+    if service.virtual_ip and _remaps_ports(state, service.name):
         return (Target(service.virtual_ip),)
     task = state.tasks.get(client.task_id)
-    if task is not None and (own := _of_own_name(state, dead, service, task)):
+    if task is not None and (own := _resolve_for_own_replica(state, dead, service, task)):
         return own
     node = None if task is None else state.nodes.get(task.node_id or "")
     # A virtual address does not work on a node without nftables rules.
     if has_stable_address(state, service) and not (node and node.condition(ConditionKind.NO_ISOLATION)):
         return (Target(service.virtual_ip),)
-    return _of_replicas(state, dead, service)
+    return _resolve_replicas(state, dead, service)
 
 
-def _of_own_name(state: State, dead: Set[str], service: Service, task: Task) -> tuple[Target, ...]:
+def _resolve_for_own_replica(state: State, dead: Set[str], service: Service, task: Task) -> tuple[Target, ...]:
     """Resolve a service's name for one of its own replicas. Returns an empty tuple for other clients.
 
     A replica may bind to the name or use it in its health check, so its own address comes first, followed by its peers'
@@ -260,7 +262,7 @@ def _of_own_name(state: State, dead: Set[str], service: Service, task: Task) -> 
     return Target(address, address6 or "", is_client=True), *_overlay_targets(_reachable(peers, state, dead), state)
 
 
-def _of_replicas(state: State, dead: Set[str], service: Service) -> tuple[Target, ...]:
+def _resolve_replicas(state: State, dead: Set[str], service: Service) -> tuple[Target, ...]:
     external = tuple(Target(endpoint.ip_address) for endpoint in service.endpoints)
     tasks = list(_reachable(list_receivers(state, service), state, dead))
     found = (*_overlay_targets(tasks, state, service.name), *external)
@@ -268,14 +270,14 @@ def _of_replicas(state: State, dead: Set[str], service: Service) -> tuple[Target
     return (Target(service.virtual_ip),) if tasks and not found and service.virtual_ip else found
 
 
-def _has_own_ports(state: State, service: str) -> bool:
+def _remaps_ports(state: State, service: str) -> bool:
     """Return whether any port of the service maps to a different container port number."""
     apps = (state.apps[app] for app in state.apps_by_service.get(service, ()))
     ports = (port for app in apps for port in app.ports_in(service, app.spec))
     return any(port.service_port != port.container_port for port in ports if port.service_port)
 
 
-def _of_task(state: State, dead: Set[str], name: str, client: Client) -> tuple[Target, ...] | None:
+def _resolve_task(state: State, dead: Set[str], name: str, client: Client) -> tuple[Target, ...] | None:
     """Resolve a task's id, `SLOT.APP`, `TASK_NAME.APP` or `TASK_ID.APP`. Both parts may contain dots.
 
     A replica with a stable name also resolves as `web-0.SERVICE` as soon as it is running, because members of a
@@ -303,7 +305,7 @@ def _stable_name(state: State, task: Task) -> str | None:
     return state.resolve_spec(task).stable_name(task.slot) if task.wanted else None
 
 
-def _of_container(state: State, dead: Set[str], name: str, client: Client) -> tuple[Target, ...] | None:
+def _resolve_container(state: State, dead: Set[str], name: str, client: Client) -> tuple[Target, ...] | None:
     """Resolve the host name or container name that Docker assigns to a container.
 
     Docker resolves these only on the container's own node, but clustered software announces its host name to peers on

@@ -26,7 +26,7 @@ from msgspec import Struct
 from consensus.store.state import State
 from runtime.network.dns import names
 from runtime.network.dns.addresses import in_overlay
-from runtime.network.dns.clients import EVERYBODY, Client
+from runtime.network.dns.clients import DEFAULT_CLIENT, Client
 from runtime.network.dns.names import Target
 
 TTL_S = 5
@@ -66,8 +66,8 @@ def udp_limit(query: dns.message.Message) -> int:
     return max(PLAIN_UDP_BYTES, min(query.payload, EDNS_UDP_BYTES))
 
 
-def answer(
-    state: State, dead: Set[str], wire: bytes, *, tcp: bool, client: Client = EVERYBODY
+def respond(
+    state: State, dead: Set[str], wire: bytes, *, tcp: bool, client: Client = DEFAULT_CLIENT
 ) -> Answer | Forward | None:
     """Answer the encoded query `wire` from `client`. Returns None for a non-query, which gets no reply."""
     if len(wire) < HEADER_BYTES or wire[2] & 0x80:
@@ -85,7 +85,7 @@ def answer(
         return _error(query, dns.rcode.REFUSED)
     response = dns.message.make_response(query, recursion_available=True)
     response.flags |= dns.flags.AA
-    targets = _add_answer(response, state, dead, question.name, question.rdtype, client)
+    targets = _add_response(response, state, dead, question.name, question.rdtype, client)
     if targets is None:
         return Forward()
     found = encoded(response, TCP_BYTES if tcp else udp_limit(query))
@@ -97,7 +97,7 @@ def failure(wire: bytes) -> bytes:
     return _error(dns.message.from_wire(wire), dns.rcode.SERVFAIL).variants[0]
 
 
-def failure_if_query(wire: bytes) -> bytes | None:
+def make_servfail_if_query(wire: bytes) -> bytes | None:
     """Like `failure`, but for an unvalidated message. Returns None if it is not a valid query."""
     if len(wire) < HEADER_BYTES or wire[2] & 0x80:
         return None
@@ -107,17 +107,17 @@ def failure_if_query(wire: bytes) -> bytes | None:
         return None
 
 
-def denial_if_cluster_name(wire: bytes) -> bytes | None:
-    """Return an NXDOMAIN answer (see `denial`) if the name looks like a cluster name, otherwise None.
+def make_nxdomain_if_cluster_name(wire: bytes) -> bytes | None:
+    """Return an NXDOMAIN answer (see `make_nxdomain`) if the name looks like a cluster name, otherwise None.
 
     This replaces an upstream resolver's negative answer, which clients may cache for hours, although the name may be
     deployed soon.
     """
     name = dns.message.from_wire(wire).question[0].name
-    return denial(wire) if names.could_be_deployed(_text(name)) else None
+    return make_nxdomain(wire) if names.looks_like_cluster_name(_text(name)) else None
 
 
-def denial(wire: bytes) -> bytes:
+def make_nxdomain(wire: bytes) -> bytes:
     """Return an NXDOMAIN answer to the query `wire`, without its id."""
     query = dns.message.from_wire(wire)
     name = query.question[0].name
@@ -141,7 +141,7 @@ def _format_error(wire: bytes) -> Answer:
     return Answer((flags.to_bytes(2, "big") + bytes(8),))
 
 
-def _add_answer(
+def _add_response(
     response: dns.message.Message, state: State, dead: Set[str], name: dns.name.Name, rdtype: int, client: Client
 ) -> tuple[Target, ...] | None:
     """Add the records for `name` to `response` and return its targets, or None if it is not a cluster name."""

@@ -24,13 +24,13 @@ from msgspec import Struct, field
 from consensus.store.state import State
 from runtime.network.dns import records
 from runtime.network.dns.addresses import in_overlay, task_at
-from runtime.network.dns.cache import ClusterAnswers, ForwardedAnswers, question_key
-from runtime.network.dns.clients import EVERYBODY, Client, Clients
+from runtime.network.dns.cache import ClusterResponses, ForwardedResponses, question_key
+from runtime.network.dns.clients import DEFAULT_CLIENT, Client, Clients
 from runtime.network.dns.framing import receive_message, send_message
 from runtime.network.dns.records import Answer, Forward
 from runtime.network.dns.sockets import Address, PendingQueries, ResolverSockets
 from runtime.network.dns.upstream import DENIALS, NoAnswer, NoResolver, Upstream
-from runtime.supervision.containment import contain, contained
+from runtime.supervision.containment import catch_and_report, report_error
 
 PORT = 53
 _BATCH = 64
@@ -138,8 +138,8 @@ class Resolver:
         self._filter = filter_
         self._dead = dead
         self._upstream = upstream
-        self._cluster_answers = ClusterAnswers()
-        self._forwarded_answers = ForwardedAnswers()
+        self._cluster_answers = ClusterResponses()
+        self._forwarded_answers = ForwardedResponses()
         self._name_tables: tuple[object, ...] = (None,) * 3
         self._answer_inputs: tuple[object, ...] = (None,) * 6
         self._is_client_allowed: dict[str, bool] = {}
@@ -177,7 +177,7 @@ class Resolver:
                     try:
                         self._handle_datagram(sockets.datagrams, query, client, pending, nursery)
                     except Exception as error:
-                        contain("query", error)
+                        report_error("query", error)
 
                 try:
                     for query, client in unanswered:
@@ -194,7 +194,7 @@ class Resolver:
         """Shield one query's work from the cancellation of `serve`, and keep its errors from affecting other
         queries.
         """
-        with contained("query"), trio.CancelScope(shield=True, deadline=self._finish_by_s) as scope:
+        with catch_and_report("query"), trio.CancelScope(shield=True, deadline=self._finish_by_s) as scope:
             self._unfinished.add(scope)
             try:
                 yield
@@ -203,7 +203,7 @@ class Resolver:
 
     # -- datagrams
 
-    @contained(_QUERY)
+    @catch_and_report(_QUERY)
     def _handle_datagram(
         self, datagrams: socket.socket, query: bytes, client: Address, pending: PendingQueries, nursery: trio.Nursery
     ) -> None:
@@ -227,8 +227,8 @@ class Resolver:
     async def _answer_later(
         self, datagrams: socket.socket, query: bytes, client: Address, asking: Client | None, done: Callable[[], None]
     ) -> None:
-        with self._finishing(), contained(_QUERY):
-            answer = await self._complete_answer(query, client[0], asking, tcp=False)
+        with self._finishing(), catch_and_report(_QUERY):
+            answer = await self._complete_response(query, client[0], asking, tcp=False)
             if answer is not None:
                 self.counters.answers[answer[1] & _RCODE] += 1
                 _send(datagrams, query[:2] + answer, client)
@@ -240,7 +240,7 @@ class Resolver:
         goes_on = True
         while goes_on:
             goes_on = False
-            with self._finishing(), contained(_QUERY), suppress(OSError, trio.BrokenResourceError, EOFError):
+            with self._finishing(), catch_and_report(_QUERY), suppress(OSError, trio.BrokenResourceError, EOFError):
                 goes_on = await self._answer_on_stream(stream)
             if goes_on:
                 # A resolver that stops does not wait for a further query.
@@ -259,7 +259,7 @@ class Resolver:
         if query is None:
             return False
         self.counters.queries += 1
-        answer = await self._complete_answer(query, client, self._client_at(client), tcp=True)
+        answer = await self._complete_response(query, client, self._client_at(client), tcp=True)
         if answer is None:
             return False
         self.counters.answers[answer[1] & _RCODE] += 1
@@ -268,10 +268,10 @@ class Resolver:
 
     # -- answers
 
-    async def _complete_answer(self, query: bytes, address: str, client: Client | None, *, tcp: bool) -> bytes | None:
+    async def _complete_response(self, query: bytes, address: str, client: Client | None, *, tcp: bool) -> bytes | None:
         """Like `_answer`, but wait for an unknown client to be identified, and forward upstream if necessary."""
         if client is None and self._refuses_unknown:
-            return records.failure_if_query(query)
+            return records.make_servfail_if_query(query)
         if client is None:
             client = await self._new_client_at(address)
             if self._may_be_denied(query, address):
@@ -280,7 +280,7 @@ class Resolver:
         if not isinstance(answer, Forward):
             return answer
         # For a container on an internal network, upstream DNS would be a way to communicate outside the cluster.
-        return records.denial(query) if client.is_internal else await self._forward(query, client, tcp=tcp)
+        return records.make_nxdomain(query) if client.is_internal else await self._forward(query, client, tcp=tcp)
 
     def _may_be_denied(self, query: bytes, address: str) -> bool:
         """Return whether the client is still unknown, but may be a starting container that can see the queried name.
@@ -291,7 +291,7 @@ class Resolver:
         state = self._fsm.state
 
         def is_known(client: Client) -> bool:
-            return isinstance(records.answer(state, self._dead(), query, tcp=True, client=client), Answer)
+            return isinstance(records.respond(state, self._dead(), query, tcp=True, client=client), Answer)
 
         return self._clients.at(state, address) is None and any(
             map(is_known, self._clients.list_starting(state, address))
@@ -321,7 +321,7 @@ class Resolver:
                 return client
         finally:
             self._fsm.off_touch(touch)
-        return self._clients.at(self._fsm.state, address) or EVERYBODY
+        return self._clients.at(self._fsm.state, address) or DEFAULT_CLIENT
 
     def _is_held_back(self, address: str) -> bool:
         """Return whether the cluster knows the container at `address` but the packet rules do not know it yet."""
@@ -338,9 +338,9 @@ class Resolver:
 
         Call this first for every query, because it also clears stale caches.
         """
-        self._drop_stale_answers()
+        self._drop_stale_responses()
         if self._clients.alike:
-            return EVERYBODY
+            return DEFAULT_CLIENT
         client = self._known_clients.get(address)
         if client is None:
             if len(self._known_clients) >= _MAX_CACHED_CLIENTS:
@@ -361,7 +361,7 @@ class Resolver:
         if cached is not None:
             self.counters.hits += 1
             return cached
-        answer = records.answer(self._fsm.state, self._dead(), query, tcp=tcp, client=client)
+        answer = records.respond(self._fsm.state, self._dead(), query, tcp=tcp, client=client)
         if not isinstance(answer, Answer):
             return answer
         if answer.variants[0][1] & _RCODE not in _CACHED_CODES:
@@ -370,7 +370,7 @@ class Resolver:
         self._cluster_answers.put(key, answer.variants)
         return self._cluster_answers.get(key)
 
-    def _drop_stale_answers(self) -> None:
+    def _drop_stale_responses(self) -> None:
         """Clear the caches whose inputs have changed. State tables are immutable, so they are compared by identity."""
         state = self._fsm.state
         name_tables = (state.apps, state.services, state.tenants, state.clones, state.cluster)
@@ -393,8 +393,10 @@ class Resolver:
             answer = await self._upstream.ask(query, tcp=tcp)
         except NoAnswer as error:
             self.counters.unanswered += 1
-            return (isinstance(error, NoResolver) and records.denial_if_cluster_name(query)) or records.failure(query)
-        if answer[3] & _RCODE in DENIALS and (denial := records.denial_if_cluster_name(query)) is not None:
+            return (isinstance(error, NoResolver) and records.make_nxdomain_if_cluster_name(query)) or records.failure(
+                query
+            )
+        if answer[3] & _RCODE in DENIALS and (denial := records.make_nxdomain_if_cluster_name(query)) is not None:
             answer = query[:2] + denial
         elif answer[3] & _RCODE == _NXDOMAIN:
             # Otherwise Docker 20.10 would also ask the resolver of another node, and wait 4 s if that node is down.

@@ -15,9 +15,9 @@ import trio
 
 from runtime.network.dns.server import PORT, Resolver
 from runtime.network.dns.sockets import PendingQueries, ResolverSockets
-from runtime.network.dns.standby_keeper import Predecessor, StandbyKeeper
+from runtime.network.dns.standby_keeper import PreviousStandby, StandbyController
 from runtime.network.overlay.plan import OverlayPlan, gateway
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 from runtime.supervision.restarts import keep_running
 from runtime.waiting import wait_first
 
@@ -53,7 +53,12 @@ class NameService:
     """
 
     def __init__(
-        self, resolver: Resolver, standby: StandbyKeeper, caught_up: Callable[[], Awaitable[None]], *, port: int = PORT
+        self,
+        resolver: Resolver,
+        standby: StandbyController,
+        caught_up: Callable[[], Awaitable[None]],
+        *,
+        port: int = PORT,
     ) -> None:
         self._resolver = resolver
         self._standby = standby
@@ -84,7 +89,7 @@ class NameService:
         async with self._running:
             with trio.CancelScope() as self._scope:
                 while not self._is_removed:
-                    predecessor = await self._standby.meet_predecessor()
+                    predecessor = await self._standby.connect_to_previous_standby()
                     try:
                         await self._take_over(overlay, predecessor)
                     finally:
@@ -99,20 +104,20 @@ class NameService:
         async with self._running:
             await self._standby.remove()
 
-    async def _take_over(self, overlay: PlanSource, predecessor: Predecessor | None) -> None:
+    async def _take_over(self, overlay: PlanSource, predecessor: PreviousStandby | None) -> None:
         """Serve on the bridge address, taking over from the previous standby if there is one.
 
         Returns when the address has changed, or cannot be bound.
         """
         if predecessor is not None:
-            await wait_first(partial(self._wait_fit, predecessor), predecessor.wait_ended)
+            await wait_first(partial(self._wait_until_ready_to_serve, predecessor), predecessor.wait_ended)
         while (plan := overlay.plan) is None:
             await overlay.next_report()
         if predecessor is None:
             try:
                 sockets = ResolverSockets.bind(plan.gateway, self._port)
             except OSError as error:
-                self._note_failure(plan.gateway, error)
+                self._record_failure(plan.gateway, error)
                 await trio.sleep(_RETRY_S)
                 return
             with sockets:
@@ -121,7 +126,7 @@ class NameService:
             await predecessor.pause()
             await self._serve(overlay, predecessor.sockets, predecessor)
 
-    async def _wait_fit(self, predecessor: Predecessor) -> None:
+    async def _wait_until_ready_to_serve(self, predecessor: PreviousStandby) -> None:
         """Wait until this daemon's answers would be at least as good as the standby's."""
         # A replica that is still behind would deny names that exist. The log of a restored cluster may be shorter.
         await wait_first(partial(self._standby.wait_up_to_date, predecessor), self._caught_up)
@@ -131,7 +136,7 @@ class NameService:
             await self._caught_up()
             await self._standby.wait_counted_alive()
 
-    async def _serve(self, overlay: PlanSource, sockets: ResolverSockets, predecessor: Predecessor | None) -> None:
+    async def _serve(self, overlay: PlanSource, sockets: ResolverSockets, predecessor: PreviousStandby | None) -> None:
         address, _ = sockets.address
         self.problem = None
         log.info("dns_serving", address=address)
@@ -143,10 +148,10 @@ class NameService:
                     await overlay.next_report()
                 nursery.cancel_scope.cancel()
 
-    def _note_failure(self, address: str, error: OSError) -> None:
+    def _record_failure(self, address: str, error: OSError) -> None:
         reason = os.strerror(error.errno).lower() if error.errno else str(error)
         problem = f"no DNS resolver at {address}:{self._port}: {reason}"
         if problem != self.problem:
             log.warning("dns_not_serving", address=address, reason=reason)
         self.problem = problem
-        note_problem("dns_not_serving", problem, again_s=_RETRY_S)
+        record_problem("dns_not_serving", problem, again_s=_RETRY_S)

@@ -9,7 +9,7 @@ Every module that it imports costs memory on every node, so it uses neither the 
 
 from __future__ import annotations
 
-import encodings.idna  # noqa: F401 - see `_load_everything`
+import encodings.idna  # noqa: F401 - see `_preload_lazy_imports`
 import gc
 import os
 import socket
@@ -35,7 +35,7 @@ from runtime.network.dns.standby_link import Greeting
 from runtime.network.dns.state_copy import StateCopy
 from runtime.network.dns.upstream import Upstream
 from runtime.network.overlay.claim import is_held_by_old_daemon
-from runtime.supervision.containment import current_part
+from runtime.supervision.containment import current_component
 from runtime.supervision.restarts import keep_running
 
 _CHECK_S = 0.5
@@ -62,7 +62,7 @@ class StandbyConfig(Struct, frozen=True, kw_only=True):
     pending_fd: int
 
 
-class _LastState:
+class _FrozenState:
     """A `StateSource` for a fixed state that never changes."""
 
     def __init__(self, state: State) -> None:
@@ -110,7 +110,7 @@ class Standby:
 
     async def run(self) -> None:
         """Run until the standby is no longer needed."""
-        current_part.set(_Tracebacks())
+        current_component.set(_Tracebacks())
         with self._life:
             async with trio.open_nursery() as nursery:
                 await self._follow_daemon(nursery)
@@ -123,7 +123,7 @@ class Standby:
     async def _follow_daemon(self, nursery: trio.Nursery) -> None:
         """Apply the daemon's state updates until the daemon exits."""
         async with standby_link.as_stream(socket.socket(fileno=self._config.link_fd)) as link:
-            while (received := await standby_link.receive_order(link)) is not None:
+            while (received := await standby_link.receive_command(link)) is not None:
                 _, body = received
                 if not self._copy.apply(body):
                     continue
@@ -155,9 +155,9 @@ class Standby:
             while True:
                 await trio.lowlevel.wait_readable(listening)
                 with suppress(BlockingIOError, ConnectionAbortedError):
-                    nursery.start_soon(self._obey, listening.accept()[0])
+                    nursery.start_soon(self._handle_daemon_commands, listening.accept()[0])
 
-    async def _obey(self, connection: socket.socket) -> None:
+    async def _handle_daemon_commands(self, connection: socket.socket) -> None:
         assert self._copy.commit is not None
         with connection:
             try:
@@ -167,7 +167,7 @@ class Standby:
             except ConnectionError:
                 return
             link = standby_link.as_stream(connection)
-            while (received := await standby_link.receive_order(link)) is not None:
+            while (received := await standby_link.receive_command(link)) is not None:
                 if received[0] == standby_link.PAUSE:
                     self._pausing.add(link)
                     self._answering.cancel()
@@ -185,7 +185,7 @@ class Standby:
         gc.freeze()
         gc.enable()
         upstream = Upstream(lambda: resolv_conf.read(lambda address: is_resolver(state, address)))
-        resolver = Resolver(_LastState(state), dead=lambda: dead, upstream=upstream, refuses_unknown=True)
+        resolver = Resolver(_FrozenState(state), dead=lambda: dead, upstream=upstream, refuses_unknown=True)
 
         async def answer() -> None:
             with PendingQueries() as pending:
@@ -211,7 +211,7 @@ class Standby:
         return self._is_published() and self._identity.exists() and not is_held_by_old_daemon()
 
 
-def _load_everything() -> None:
+def _preload_lazy_imports() -> None:
     """Preload the modules that libraries import lazily, since an upgrade may replace their files before first use."""
     for name in _RECORD_TYPES:
         dns.rdata.get_rdata_class(dns.rdataclass.IN, dns.rdatatype.from_text(name))  # type: ignore[no-untyped-call]
@@ -221,5 +221,5 @@ def main() -> None:
     config, identity = sys.argv[1:]
     # Whoever may connect gets the sockets, and can end the standby.
     os.umask(0o077)
-    _load_everything()
+    _preload_lazy_imports()
     trio.run(Standby(msgspec.json.decode(config, type=StandbyConfig), Path(identity)).run)

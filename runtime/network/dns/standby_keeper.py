@@ -20,8 +20,8 @@ import psutil
 import structlog
 import trio
 
-from consensus.replica.state_machine import StateMachine, Written
-from runtime.data_mounts.memory_folder import usual_path
+from consensus.replica.state_machine import StateMachine, WrittenRows
+from runtime.data_mounts.memory_folder import default_path
 from runtime.network.dns import standby_link, state_copy
 from runtime.network.dns.own_container import leave_own_container
 from runtime.network.dns.sockets import PendingQueries, ResolverSockets
@@ -50,10 +50,10 @@ class StandbyError(Exception):
 
 def socket_path() -> Path:
     """Return the socket path of this network namespace's standby. Only one standby can hold the DNS port there."""
-    return usual_path(f"dns-{os.stat('/proc/self/ns/net').st_ino}.sock")
+    return default_path(f"dns-{os.stat('/proc/self/ns/net').st_ino}.sock")
 
 
-class Predecessor:
+class PreviousStandby:
     """A connection to the standby left by an earlier daemon.
 
     That standby answers queries until `pause` is called, and resumes after `close`.
@@ -69,7 +69,7 @@ class Predecessor:
 
     async def pause(self) -> None:
         with suppress(trio.BrokenResourceError):
-            await standby_link.send_order(self._link, standby_link.PAUSE)
+            await standby_link.send_command(self._link, standby_link.PAUSE)
 
     async def wait_ended(self) -> None:
         with suppress(trio.BrokenResourceError):
@@ -79,7 +79,7 @@ class Predecessor:
         """Terminate the standby after it finishes its pending answers, and wait until it has exited."""
         with trio.move_on_after(_END_TIMEOUT_S):
             with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
-                await standby_link.send_order(self._link, standby_link.END)
+                await standby_link.send_command(self._link, standby_link.END)
             await _wait_gone(self._process)
         await _kill(self._process)
 
@@ -88,7 +88,7 @@ class Predecessor:
         self.sockets.close()
 
 
-async def find_predecessor(path: Path, *, kill_hanging: bool = True) -> Predecessor | None:
+async def find_predecessor(path: Path, *, kill_hanging: bool = True) -> PreviousStandby | None:
     """Connect to the standby at `path`, or return None if none is running.
 
     With `kill_hanging`, a hung standby is killed, because it holds the DNS port.
@@ -103,7 +103,7 @@ async def find_predecessor(path: Path, *, kill_hanging: bool = True) -> Predeces
             process = psutil.Process(pid)
             with trio.move_on_after(_GREETING_TIMEOUT_S):
                 greeting, sockets = await standby_link.receive_greeting(link)
-                return Predecessor(link.dup(), process, greeting, sockets)
+                return PreviousStandby(link.dup(), process, greeting, sockets)
         except (FileNotFoundError, PermissionError, ConnectionError, EOFError, psutil.NoSuchProcess):
             return None
     if kill_hanging:
@@ -133,7 +133,7 @@ def name_owner(cluster_id: str, node_id: str) -> str:
     return f"{cluster_id}/{node_id}"
 
 
-class StandbyKeeper:
+class StandbyController:
     """Starts and updates the standby, the process that answers DNS queries while the daemon is down.
 
     Args:
@@ -160,7 +160,7 @@ class StandbyKeeper:
         self._path = path
         self._process: psutil.Process | None = None
 
-    async def meet_predecessor(self) -> Predecessor | None:
+    async def connect_to_previous_standby(self) -> PreviousStandby | None:
         """Connect to this node's existing standby, if any. A standby of another node or cluster is terminated."""
         found = await find_predecessor(self._path)
         if found is None or found.greeting.owner == self._owner:
@@ -171,7 +171,7 @@ class StandbyKeeper:
             found.close()
         return None
 
-    async def wait_up_to_date(self, predecessor: Predecessor) -> None:
+    async def wait_up_to_date(self, predecessor: PreviousStandby) -> None:
         """Wait until this node's Raft replica is as up to date as the previous standby's state."""
         await self._fsm.watch.wait_for(predecessor.greeting.index)
 
@@ -181,7 +181,9 @@ class StandbyKeeper:
         while (node := self._fsm.state.nodes.get(self._node_id)) is None or not node.holds_tasks:
             index = await self._fsm.watch.wait_past(index)
 
-    async def keep(self, sockets: ResolverSockets, pending: PendingQueries, predecessor: Predecessor | None) -> None:
+    async def keep(
+        self, sockets: ResolverSockets, pending: PendingQueries, predecessor: PreviousStandby | None
+    ) -> None:
         """Start a standby once the node has a task, and keep it up to date. It takes over when this is cancelled.
 
         Raises:
@@ -244,13 +246,13 @@ class StandbyKeeper:
             except OSError as error:
                 log.warning("dns_standby_ends_with_container", reason=str(error))
 
-    async def _feed(self, link: trio.SocketStream, predecessor: Predecessor | None) -> None:
+    async def _feed(self, link: trio.SocketStream, predecessor: PreviousStandby | None) -> None:
         """Send all DNS-related rows to the standby, and then every change to them."""
         changed: set[RowKey] = set()
         due = trio.Event()
         sent = self._fsm.state
 
-        def note(written: Written | None) -> None:
+        def note(written: WrittenRows | None) -> None:
             if written is None:
                 changed.update(state_copy.list_keys(sent), state_copy.list_keys(self._fsm.state))
             else:
@@ -292,7 +294,7 @@ class StandbyKeeper:
         try:
             with trio.fail_after(_CONFIRMATION_TIMEOUT_S):
                 for update in updates:
-                    await standby_link.send_order(link, standby_link.UPDATE, update)
+                    await standby_link.send_command(link, standby_link.UPDATE, update)
                 is_confirmed = await link.receive_some(1) == standby_link.CONFIRMATION
         except trio.TooSlowError as error:
             raise StandbyError(f"the DNS standby has not responded for {_CONFIRMATION_TIMEOUT_S:g} s") from error

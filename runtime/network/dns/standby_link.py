@@ -39,12 +39,12 @@ class Greeting(Struct, frozen=True):
     index: int
 
 
-async def send_order(link: trio.SocketStream, order: bytes, body: bytes = b"") -> None:
+async def send_command(link: trio.SocketStream, order: bytes, body: bytes = b"") -> None:
     """Send a command and its body to the standby. Raises BrokenResourceError."""
     await link.send_all(_HEAD.pack(order, len(body)) + body)
 
 
-async def receive_order(link: trio.SocketStream) -> tuple[bytes, bytes] | None:
+async def receive_command(link: trio.SocketStream) -> tuple[bytes, bytes] | None:
     """Return the next command and its body, or None if the connection has ended, even in mid-command."""
     try:
         order, length = _HEAD.unpack(await _receive_exactly(link, _HEAD.size))

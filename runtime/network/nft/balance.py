@@ -27,7 +27,7 @@ ADDRESSES, PORTS, HAIRPINS = "service_addresses", "published_ports", "own_pairs"
 """Names in the kernel's table: the verdict maps of virtual addresses and published ports, and the set `hairpins`."""
 ALL_PORTS = "whole_addresses"
 """The name of the verdict map of virtual addresses that forward all ports to replicas."""
-MAX_TURNS = 256
+MAX_CYCLE_LENGTH = 256
 """The maximum length of one frontend's round-robin cycle. Weights with a larger sum are scaled down."""
 BEFORE_DOCKER = -110
 """Docker's own DNAT rules have priority -100 (dstnat)."""
@@ -127,7 +127,7 @@ def backend_chain(frontend: Frontend, route: Route, overlay: LocalOverlay) -> Ch
     if isinstance(frontend, PortGroup):
         return group_chain(frontend, route, backends)
     targets = {"set": [[i, {"concat": [backend.address, backend.port]}] for i, backend in enumerate(backends)]}
-    choice = {"map": {"key": _turn(route, len(backends)), "data": targets}}
+    choice = {"map": {"key": _backend_index_expression(route, len(backends)), "data": targets}}
     return Chain(((*_condition(frontend), {"dnat": {"family": "ip", "addr": choice}}),))
 
 
@@ -141,11 +141,11 @@ def address_chain(route: Route, overlay: LocalOverlay) -> Chain | None:
     if not backends:
         return None
     targets = {"set": [[i, backend.address] for i, backend in enumerate(backends)]}
-    choice = {"map": {"key": _turn(route, len(backends)), "data": targets}}
+    choice = {"map": {"key": _backend_index_expression(route, len(backends)), "data": targets}}
     return Chain((({"dnat": {"family": "ip", "addr": choice}},),))
 
 
-def _turn(route: Route, count: int, family: Family = IPV4) -> Expression:
+def _backend_index_expression(route: Route, count: int, family: Family = IPV4) -> Expression:
     """Return the nft expression that picks an index below `count` for each connection, by the route's strategy."""
     if route.policy.strategy == Strategy.IP_HASH:
         return {"jhash": {"mod": count, "seed": 1, "expr": match.source(family)}}
@@ -166,10 +166,17 @@ def group_chain(group: PortGroup, route: Route, backends: Sequence[Backend], fam
     remaining = len(backends)
     for shift, addresses in sorted(addresses_by_shift.items()):
         count = len(addresses)
-        turn = _turn(route, remaining, family)
+        turn = _backend_index_expression(route, remaining, family)
         share = [{"match": {"op": "<", "left": turn, "right": count}}] if count < remaining else []
         remaining -= count
-        target = {"addr": {"map": {"key": _turn(route, count, family), "data": {"set": list(enumerate(addresses))}}}}
+        target = {
+            "addr": {
+                "map": {
+                    "key": _backend_index_expression(route, count, family),
+                    "data": {"set": list(enumerate(addresses))},
+                }
+            }
+        }
         if shift:
             ports = [(number, number + shift) for number in sorted(group.numbers)]
             target["port"] = {"map": {"key": match.PORT, "data": {"set": ports}}}
@@ -206,8 +213,8 @@ def turns(route: Route, overlay: LocalOverlay) -> list[Backend]:
     if route.policy.prefer_local and any(backend.node_id == overlay.node_id for backend, _ in weighted):
         weighted = [(backend, weight) for backend, weight in weighted if backend.node_id == overlay.node_id]
     total = sum(weight for _, weight in weighted)
-    if total > MAX_TURNS:
-        weighted = [(backend, max(1, round(weight * MAX_TURNS / total))) for backend, weight in weighted]
+    if total > MAX_CYCLE_LENGTH:
+        weighted = [(backend, max(1, round(weight * MAX_CYCLE_LENGTH / total))) for backend, weight in weighted]
     # Each backend's turns are spread evenly over the round.
     times = [((turn + 0.5) / weight, i) for i, (_, weight) in enumerate(weighted) for turn in range(weight)]
     return [weighted[i][0] for _, i in sorted(times)]
@@ -243,11 +250,11 @@ def base_chains(overlay: LocalOverlay, group_rules: Sequence[tuple[Expression, .
     return {
         "prerouting": Chain(balancing, Hook("nat", "prerouting", BEFORE_DOCKER)),
         "output": Chain(balancing, Hook("nat", "output", BEFORE_DOCKER)),
-        "postrouting": Chain(_source_rules(overlay), Hook("nat", "postrouting", _BEFORE_MASQUERADE)),
+        "postrouting": Chain(_snat_rules(overlay), Hook("nat", "postrouting", _BEFORE_MASQUERADE)),
     }
 
 
-def _source_rules(overlay: LocalOverlay) -> tuple[tuple[Expression, ...], ...]:
+def _snat_rules(overlay: LocalOverlay) -> tuple[tuple[Expression, ...], ...]:
     """Return the SNAT rules for connections whose replies would otherwise not return through this node.
 
     That is the case if the container is on another node and the client is not in the overlay, whether the client is a

@@ -51,7 +51,7 @@ def enable_hairpin(port: str) -> None:
                 raise OSError(code, os.strerror(code), port)
 
 
-class BridgeProof:
+class BridgeVerifier:
     """Verifies that nftables rules apply on the bridge, and probes again whenever the result may have changed."""
 
     def __init__(self, bridge: str) -> None:

@@ -42,7 +42,7 @@ _DROPPING = {2: Hook("filter", "forward", -6), 3: Hook("nat", "postrouting", 79)
 """For each test port, the hook that drops packets to it. Policies use the first hook, and network isolation the
 second.
 """
-_LONGEST_S, _RESEND_S = 10.0, 0.05
+_TIMEOUT_S, _RESEND_S = 10.0, 0.05
 # linux/rtnetlink.h, linux/if_link.h, linux/veth.h
 _NEW_LINK, _DELETE_LINK, _SET_LINK, _NEW_ADDRESS, _CREATE = 16, 17, 19, 20, 0x600
 _MTU, _MASTER, _LINK_INFO, _NAMESPACE, _KIND, _DATA, _PEER, _LOCAL = 4, 10, 18, 28, 1, 2, 1, 2
@@ -56,7 +56,7 @@ def load_module() -> None:
     for command in (["modprobe", MODULE], ["chroot", "/proc/1/root", "modprobe", MODULE]):
         if not SETTINGS.exists():
             with suppress(OSError, subprocess.TimeoutExpired):
-                subprocess.run(command, capture_output=True, check=False, timeout=_LONGEST_S)
+                subprocess.run(command, capture_output=True, check=False, timeout=_TIMEOUT_S)
 
 
 def probe(bridge: str, family: Family = IPV4) -> str | None:
@@ -100,7 +100,7 @@ def _send_through(bridge: str, family: Family) -> set[int]:
         }
         _apply(replace_table(Ruleset(chains=chains, family=family)))
         cleanup.callback(_apply, remove_table(family))
-        end_s = time.monotonic() + _LONGEST_S
+        end_s = time.monotonic() + _TIMEOUT_S
 
         def send_datagrams(*ports: int) -> None:
             for port in ports:

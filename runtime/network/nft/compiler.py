@@ -22,7 +22,7 @@ from runtime.network.nft import balance
 from runtime.network.nft.balance import ADDRESSES, ALL_PORTS, HAIRPINS, PORTS, LocalOverlay
 from runtime.network.nft.balance6 import LocalPorts6
 from runtime.network.nft.filter import ContainerAddresses, LocalSubnet, policy_rules
-from runtime.network.nft.isolation import Members
+from runtime.network.nft.isolation import IsolationMembers
 from runtime.network.nft.isolation import Network as CheckedNetwork
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Key, NamedSet, Ruleset
 from runtime.network.nft.udp_backends import Endpoint, UdpBackends
@@ -87,7 +87,7 @@ def _observe_tasks(state: State, unreported: Mapping[str, TaskReport]) -> dict[s
     return observed
 
 
-class Compiler:
+class RulesetCompiler:
     """Turns the replicated state into this node's packet rules.
 
     Attributes:
@@ -122,7 +122,7 @@ class Compiler:
         self._hairpins = balance.hairpins(())
         self._policy_rules, self._policy_rules6 = Ruleset(), _NO_IPV6
         self._observed: dict[str, Task] = {}
-        self._members = Members()
+        self._members = IsolationMembers()
         self._checked_networks: list[CheckedNetwork] = []
         self._network_rules: dict[Family, Ruleset] = {}
         self._udp_backends = UdpBackends()

@@ -24,11 +24,11 @@ from consensus.store.state import State
 from runtime.backoff import Backoff
 from runtime.network.mesh import Mesh
 from runtime.network.nft import conntrack, traffic_log
-from runtime.network.nft.bridge_filter import BridgeFilter, BridgeProof
-from runtime.network.nft.compiler import Compiler, local_subnet6
+from runtime.network.nft.bridge_filter import BridgeFilter, BridgeVerifier
+from runtime.network.nft.compiler import RulesetCompiler, local_subnet6
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.filter import LOG_GROUP, VERDICTS, PolicyId
-from runtime.network.nft.forgotten import ForgottenReplicas
+from runtime.network.nft.forgotten import AbandonedReplicas
 from runtime.network.nft.nft import Nft
 from runtime.network.nft.ruleset import IPV6, Command, Ruleset, changes, remove_table, replace_table
 from runtime.network.overlay import netlink_reader
@@ -76,7 +76,7 @@ class PacketRules:
         caught_up: returns when this node's replica of the state is up to date.
         conditions: the node's conditions, in which `no_isolation` is set while there is a `problem`.
         unreported: returns this node's task reports that the cluster has not committed yet, by task id; see
-            `note_report`.
+            `on_task_report`.
         drained: returns when the proxy no longer uses a task of this node that the cluster has abandoned.
 
     Attributes:
@@ -104,18 +104,18 @@ class PacketRules:
         self._fsm = fsm
         self._mesh = mesh
         self._bridge = BridgeFilter(bridge)
-        self._proof = BridgeProof(bridge)
+        self._proof = BridgeVerifier(bridge)
         self._conditions = conditions or NodeConditions()
         self._next_round = trio.Event()
         self._is_awaited = False
         self._caught_up = caught_up
         self._unreported = unreported
         self._drained = drained
-        self._forgotten = ForgottenReplicas(fsm, node_id)
+        self._forgotten = AbandonedReplicas(fsm, node_id)
         self._nft = nft or Nft()
         self._config = config or PacketRulesConfig()
         self._node_id = node_id
-        self._compiler = Compiler(node_id, publishes_ipv6=mesh.has_ipv6)
+        self._compiler = RulesetCompiler(node_id, publishes_ipv6=mesh.has_ipv6)
         self._touched_apps: set[str] = set()
         self._in_kernel: Ruleset | None = None
         self._in_kernel6: Ruleset | None = None
@@ -173,7 +173,7 @@ class PacketRules:
         except NftError as error:
             log.warning("closed_connections_not_deleted", task=task_id, reason=str(error))
 
-    def note_report(self) -> None:
+    def on_task_report(self) -> None:
         """Signal that `unreported` has a new report, which may contain the address of a newly started container."""
         if self._compiler.restricts:
             self._changed.set()
@@ -193,7 +193,7 @@ class PacketRules:
             return
         # An error may have left the compiler half updated, so each run compiles and writes all rules.
         self._scope = trio.CancelScope()
-        self._compiler = Compiler(self._node_id, publishes_ipv6=self._mesh.has_ipv6)
+        self._compiler = RulesetCompiler(self._node_id, publishes_ipv6=self._mesh.has_ipv6)
         self._in_kernel = self._in_kernel6 = None
         self._fsm.on_touch(self._touch)
         self._touched_apps |= set(self._fsm.state.apps)
@@ -206,7 +206,7 @@ class PacketRules:
                     nursery.start_soon(self._follow_state, select_inputs(self._fsm.state))
                     nursery.start_soon(self._follow_mesh, self._mesh.proxied_changed)
                     nursery.start_soon(self._follow_mesh, self._mesh.taken_changed)
-                    await self._keep(backoff, nursery)
+                    await self._reconcile_forever(backoff, nursery)
         finally:
             self._fsm.off_touch(self._touch)
 
@@ -224,7 +224,7 @@ class PacketRules:
             with trio.move_on_after(self._config.longest_adoption_s):
                 await self._caught_up()
 
-    async def _keep(self, backoff: Backoff, nursery: trio.Nursery) -> None:
+    async def _reconcile_forever(self, backoff: Backoff, nursery: trio.Nursery) -> None:
         while True:
             self._changed = trio.Event()
             this_round, self._next_round = self._next_round, trio.Event()

@@ -254,10 +254,14 @@ def _target(turn: int, target: Any) -> bytes:
 def _mapped_target(key: Expression, map_id: int, *, has_ports: bool) -> list[bytes]:
     """Encode a DNAT to the backend that the map holds at this connection's balancing index."""
     lookup = text(1, _MAP), number(4, map_id), number(2, _FIRST), number(3, _FIRST)
-    return [*_turn(key), encode_expression("lookup", *lookup), _nat(_SECOND_WORD if has_ports else None)]
+    return [
+        *_encode_backend_index(key),
+        encode_expression("lookup", *lookup),
+        _nat(_SECOND_WORD if has_ports else None),
+    ]
 
 
-def _turn(key: Expression) -> list[bytes]:
+def _encode_backend_index(key: Expression) -> list[bytes]:
     """Encode the expressions that put this connection's balancing index into the first register."""
     ((name, fields),) = key.items()
     if name == "numgen" and fields["offset"] == 0:

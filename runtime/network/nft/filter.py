@@ -17,7 +17,7 @@ from consensus.model.task import Task
 from consensus.store.state import State
 from runtime.network.nft import literals, match
 from runtime.network.nft.ruleset import IPV4, Chain, Expression, Family, Hook, NamedSet, Ruleset, set_of
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 
 LOG_GROUP = 4483
 VERDICTS = ("allow", "drop")
@@ -185,7 +185,7 @@ def _port_conditions(policy: NetworkPolicy, rule: Rule, family: Family) -> list[
     """Return a list of match conditions for each port range of a rule, or one empty list if it has no ports."""
     conditions: list[list[Expression]] = [] if rule.ports else [[]]
     for port in rule.ports:
-        with contained(f"network policy {policy.name}"):
+        with catch_and_report(f"network policy {policy.name}"):
             conditions.append(_port_condition(port, family))
     return conditions
 
@@ -204,7 +204,7 @@ def _ranges(policy: NetworkPolicy, peers: Iterable[Peer], addresses: ContainerAd
     found: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []
     for peer in peers:
         if peer.ip_block is not None:
-            with contained(f"network policy {policy.name}"):
+            with catch_and_report(f"network policy {policy.name}"):
                 found.append(literals.parse_range(peer.ip_block))
         elif peer.selector is not None:
             found += map(literals.parse_range, addresses.selected_by(peer.selector))

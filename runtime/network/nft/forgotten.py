@@ -19,7 +19,7 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 
 
-class ForgottenReplicas:
+class AbandonedReplicas:
     """Tracks this node's running replicas that have vanished from the cluster state.
 
     It subscribes to the state when constructed, so it also sees the changes that a starting daemon catches up on.

@@ -27,7 +27,7 @@ from consensus.model.task import Task
 from consensus.store.state import State
 from runtime.network.nft import literals, match
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Hook, Key, NamedSet, Ruleset, set_of
-from runtime.supervision.containment import Units
+from runtime.supervision.containment import UnitErrorBoundary
 
 _CHECKS, _MEMBERS, _INTERNAL, _CONFINED = "networks", "isolated", "internal", "confined"
 _NODE_CHECKS, _SEALED = "to_this_node", "sealed"
@@ -77,7 +77,7 @@ class _Member(Struct, frozen=True):
     is_unreported: bool = False
 
 
-class _Surroundings(Struct, frozen=True):
+class _NodeContext(Struct, frozen=True):
     """The information about nodes that the isolation rules need, in addition to the member containers.
 
     Attributes:
@@ -100,18 +100,18 @@ def _restricts(state: State, app: App) -> bool:
     return isolation is not None and isolation.restricts
 
 
-class Members:
+class IsolationMembers:
     """Tracks the containers that are in isolated networks or may reach them, and builds their rules."""
 
     def __init__(self) -> None:
         self._by_app: dict[str, list[_Member]] = {}
-        self._apps = Units("app")
+        self._apps = UnitErrorBoundary("app")
         self._admitted: set[str] = set()
         """All isolation groups from which any container has ever accepted connections."""
         self._observed: Mapping[str, Task] = {}
         self._starting: set[str] = set()
         """The nodes on which restricted containers may get an address at any moment."""
-        self._surroundings = _Surroundings()
+        self._surroundings = _NodeContext()
 
     def update(self, state: State, touched_apps: Collection[str], observed: Mapping[str, Task]) -> bool:
         """Bring the member containers up to date, and return whether the rules may have changed.
@@ -128,12 +128,12 @@ class Members:
         before, self._surroundings = self._surroundings, self._find_surroundings(state)
         return has_changed or before != self._surroundings
 
-    def _find_surroundings(self, state: State) -> _Surroundings:
+    def _find_surroundings(self, state: State) -> _NodeContext:
         nodes = [node for node in state.nodes.values() if node.filters_packets]
         unfiltered = frozenset(node.id for node in nodes if node.condition(ConditionKind.NO_ISOLATION))
         listed = unfiltered | self._starting
         tasks = (task for node_id in self._starting for task in state.list_node_tasks(node_id))
-        return _Surroundings(
+        return _NodeContext(
             subnets={node.id: (node.subnet, node.subnet6) for node in nodes if node.id in listed},
             unfiltered=unfiltered,
             known=frozenset(self._observed.get(task.id, task).addresses for task in tasks),
@@ -238,7 +238,7 @@ class Members:
                 **self._list_exceptions(network, members),
                 **{_name("in", frozenset((group,))): set_of(addresses, family) for group, addresses in groups.items()},
             },
-            chains={**checks, **{name: _admitting(admits, family) for admits, name in chains.items()}},
+            chains={**checks, **{name: _admission_chain(admits, family) for admits, name in chains.items()}},
             family=family,
         )
 
@@ -325,7 +325,7 @@ def _checks(network: Network) -> Chain:
 
 
 @lru_cache(_CACHED)
-def _admitting(groups: frozenset[str], family: Family) -> Chain:
+def _admission_chain(groups: frozenset[str], family: Family) -> Chain:
     """Return the chain that drops connections from containers that are in none of `groups`."""
     source = match.source(family)
     allowed = ((match.equal(source, f"@{_name('in', frozenset((group,)))}"), match.ACCEPT) for group in sorted(groups))

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from runtime.network.nft.ruleset import Family
 
-_LONGEST_PREFIX = 127
+_MAX_PREFIX_LENGTH = 127
 """NF_LOG_PREFIXLEN without the final NUL."""
 
 
@@ -25,7 +25,7 @@ def encode_name(prefix: str, text: str) -> str:
 
 def encode_log_prefix(*words: str) -> str:
     """Join `words` with spaces into a log prefix. Valid names are unchanged; other characters are URL-escaped."""
-    return " ".join(quote(word, safe="") for word in words)[:_LONGEST_PREFIX]
+    return " ".join(quote(word, safe="") for word in words)[:_MAX_PREFIX_LENGTH]
 
 
 def encode_address(text: str) -> str:

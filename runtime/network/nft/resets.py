@@ -27,7 +27,7 @@ _REJECT_S = 60
 """How long the reject rule covers a flow. A client that is still connecting retransmits its SYN at growing
 intervals.
 """
-_MOST_DOUBTED = 10_000
+_MAX_SPARED_TICKLES = 10_000
 _TICKLE_MARK = 0x686D7273
 
 
@@ -41,7 +41,7 @@ async def reset_connections(backends: Collection[Subnet], list_spared: Callable[
     # Ask only now, so that the list includes replicas that have started, and got a connection, in the meantime.
     spared = list_spared()
     flows = [flow for flow in found if flow.backend[0] not in spared]
-    doubted = [flow for flow in found if flow.backend[0] in spared and flow.is_answered][:_MOST_DOUBTED]
+    doubted = [flow for flow in found if flow.backend[0] in spared and flow.is_answered][:_MAX_SPARED_TICKLES]
     # The conntrack entry of a connection attempt outlives it by two minutes, and would also misdirect the next
     # connection from the same port. Without the entry, the attempt's next packet gets a working backend.
     attempts = {flow for flow in flows if not flow.is_answered and flow.backend != flow.server}

@@ -16,20 +16,22 @@ import trio
 from msgspec import Struct
 
 from consensus.model.network import OverlayMode
-from runtime.network.overlay.claim import Claim
+from runtime.network.overlay.claim import OverlayLock
 
 _CAP_NET_ADMIN = 12
 _CREDENTIALS = struct.Struct("3i")
 
 
-class Choice(Struct, frozen=True):
+class OverlayChoice(Struct, frozen=True):
     """The overlay mode chosen for this node. If it is OFF, `reason` says why."""
 
     mode: OverlayMode
     reason: str = ""
 
 
-async def choose(requested: OverlayMode, *, engine: str, docker_host: str, advertise: str, claim: Claim) -> Choice:
+async def choose(
+    requested: OverlayMode, *, engine: str, docker_host: str, advertise: str, claim: OverlayLock
+) -> OverlayChoice:
     """Choose the overlay mode of this node.
 
     Args:
@@ -39,14 +41,14 @@ async def choose(requested: OverlayMode, *, engine: str, docker_host: str, adver
         advertise: the address that this node advertises to others.
     """
     if requested is OverlayMode.OFF:
-        return Choice(OverlayMode.OFF, "it is disabled by --overlay off")
-    reason = await trio.to_thread.run_sync(_obstacle, engine, docker_host, advertise)
+        return OverlayChoice(OverlayMode.OFF, "it is disabled by --overlay off")
+    reason = await trio.to_thread.run_sync(_find_blocker, engine, docker_host, advertise)
     if reason is None and not claim.take():
         reason = "another daemon on this machine runs the overlay; only one per network namespace can"
-    return Choice(requested) if reason is None else Choice(OverlayMode.OFF, reason)
+    return OverlayChoice(requested) if reason is None else OverlayChoice(OverlayMode.OFF, reason)
 
 
-def _obstacle(engine: str, docker_host: str, advertise: str) -> str | None:
+def _find_blocker(engine: str, docker_host: str, advertise: str) -> str | None:
     if engine == "podman":
         return "Podman runs its own DNS on its networks, and removes a network's bridge with the last container"
     if engine != "docker":

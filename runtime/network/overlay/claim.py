@@ -10,7 +10,7 @@ import socket
 _NAME = "\0hivemind-overlay"
 
 
-class Claim:
+class OverlayLock:
     def __init__(self) -> None:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
         # See `is_held_by_old_daemon`.

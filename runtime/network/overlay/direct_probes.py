@@ -58,8 +58,8 @@ class DirectProbes:
         self._last_round |= dict.fromkeys(probed, self._round)
         return peers
 
-    def record_answer(self, node_id: str) -> None:
-        if self._tracker.record_answer(node_id):
+    def record_response(self, node_id: str) -> None:
+        if self._tracker.record_response(node_id):
             self.reachable |= {node_id}
 
     def _priority(self, peer: Peer) -> tuple[bool, int, str]:

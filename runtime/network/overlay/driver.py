@@ -234,7 +234,7 @@ class Overlay:
             network = await self._network.find()
             self.containers = () if network is None else network.containers
             actual = await self._kernel.read_state()
-            wanted = self._locate(excluding(wanted, actual.own_networks), actual)
+            wanted = self._adjust_for_nat(excluding(wanted, actual.own_networks), actual)
             if wanted.ranges6 and (reason := self._ipv6_problem(wanted, actual)) is not None:
                 problems.append(reason)
                 wanted = without_ipv6(wanted)
@@ -265,7 +265,7 @@ class Overlay:
         status = OverlayStatus.DEGRADED if reasons else OverlayStatus.CONNECTED
         return OverlayReport(status, "; ".join(reasons), self._capabilities)
 
-    def _locate(self, wanted: OverlayPlan, actual: KernelState) -> OverlayPlan:
+    def _adjust_for_nat(self, wanted: OverlayPlan, actual: KernelState) -> OverlayPlan:
         """Adjust the plan if this node is behind NAT, meaning that no interface has its advertised address.
 
         An address that an interface had earlier does not count as NAT: its link is merely down.

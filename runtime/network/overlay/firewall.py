@@ -36,7 +36,7 @@ from msgspec.structs import replace
 from consensus.model.network import Encryption
 from runtime.network.overlay.plan import BRIDGE, DNS_PORT, ECHO_PORT, OverlayPlan
 
-CHAIN, PUBLISHED, INPUT = OWN = "HIVEMIND-OVERLAY", "HIVEMIND-PUBLISHED", "HIVEMIND-INPUT"
+CHAIN, PUBLISHED, INPUT = OWN_CHAINS = "HIVEMIND-OVERLAY", "HIVEMIND-PUBLISHED", "HIVEMIND-INPUT"
 """The names of the overlay's own chains; see above."""
 _USER_CHAIN = "DOCKER-USER"
 _TRANSLATED = "-m conntrack --ctstate DNAT"
@@ -175,7 +175,7 @@ def removal_input(saved: str) -> str | None:
     """Return the input for `iptables-restore --noflush` that removes the overlay's rules, or None if there are none."""
     parts = []
     for table, lines in tables(saved).items():
-        own_chains = [name for name in OWN if f":{name}" in _chains(lines)]
+        own_chains = [name for name in OWN_CHAINS if f":{name}" in _chains(lines)]
         if own_chains:
             delete_jumps = [
                 line.replace("-A", "-D", 1) for line in lines if is_own(line) and not line.startswith(_OWN_RULES)
@@ -185,12 +185,12 @@ def removal_input(saved: str) -> str | None:
     return "\n".join([*parts, ""]) if parts else None
 
 
-_OWN_RULES = tuple(f"-A {name} " for name in OWN)
+_OWN_RULES = tuple(f"-A {name} " for name in OWN_CHAINS)
 
 
 def is_own(line: str) -> bool:
     """Return whether a rule is in one of the overlay's own chains, or jumps to one."""
-    return line.startswith(_OWN_RULES) or any(_jumps_to(line, name) for name in OWN)
+    return line.startswith(_OWN_RULES) or any(_jumps_to(line, name) for name in OWN_CHAINS)
 
 
 def _jumps_to(line: str, chain: str) -> bool:

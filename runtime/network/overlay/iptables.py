@@ -11,7 +11,7 @@ from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.kernel import Kernel
 from runtime.network.overlay.plan import OverlayPlan
 from runtime.network.overlay.rule_store import RuleStore
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
 
@@ -59,7 +59,7 @@ class Iptables:
             await self._kernel.restore_rules(text, ipv6=ipv6)
         except OverlayError as error:
             log.warning("engine_rules_not_put_back", ipv6=ipv6, reason=str(error))
-            note_problem("engine_rules_not_put_back", str(error))
+            record_problem("engine_rules_not_put_back", str(error))
             return saved
         log.warning("engine_rules_put_back", ipv6=ipv6)
         saved = await self._kernel.saved_rules(ipv6=ipv6)

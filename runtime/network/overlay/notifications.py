@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from runtime.network.netlink_messages import attributes, messages
-from runtime.network.overlay.firewall import OWN
+from runtime.network.overlay.firewall import OWN_CHAINS
 from runtime.network.overlay.kernel_state import ROUTE_PROTOCOL
 from runtime.network.overlay.plan import BRIDGE, VXLAN, WIREGUARD
 from runtime.network.rtnetlink import (
@@ -27,7 +27,7 @@ from runtime.network.rtnetlink import (
 )
 
 LINKS = frozenset({BRIDGE, VXLAN, WIREGUARD})
-CHAINS = frozenset({*OWN, "DOCKER-USER", "FORWARD", "INPUT", "POSTROUTING"})
+CHAINS = frozenset({*OWN_CHAINS, "DOCKER-USER", "FORWARD", "INPUT", "POSTROUTING"})
 """The chains that contain the overlay's rules, or jumps to them."""
 
 _NFTABLES_HEADER_BYTES = 4

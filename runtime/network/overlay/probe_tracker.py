@@ -28,7 +28,7 @@ class ProbeTracker(Generic[Key]):
     def begin_round(self, keys: Iterable[Key]) -> None:
         self._pending = set(keys)
 
-    def record_answer(self, key: Key) -> bool:
+    def record_response(self, key: Key) -> bool:
         """Record a response and reset the count of `key`. Returns False if the response is late or unexpected."""
         if key not in self._pending:
             return False

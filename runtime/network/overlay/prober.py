@@ -50,7 +50,7 @@ class LocalOverlay(container_probes.LocalOverlay, Protocol):
         ...
 
 
-async def _assume_answer(node_id: str) -> None:
+async def _assume_response(node_id: str) -> None:
     await trio.lowlevel.checkpoint()
 
 
@@ -68,7 +68,7 @@ class Prober:
         should_answer: Callable[[str], bool],
         *,
         containers_of: Callable[[str], Sequence[str]] = lambda node_id: (),
-        ping: Callable[[str], Awaitable[object]] = _assume_answer,
+        ping: Callable[[str], Awaitable[object]] = _assume_response,
         period_s: float = PERIOD_S,
     ) -> None:
         self._ping = ping
@@ -99,7 +99,7 @@ class Prober:
                 continue
             gateway, tunnel_address = overlay.plan.gateway, overlay.plan.tunnel_address
             try:
-                through_tunnel = EchoSocket(gateway, self._tunnel_probes.record_answer)
+                through_tunnel = EchoSocket(gateway, self._tunnel_probes.record_response)
                 with through_tunnel, EchoSocket(tunnel_address, self._direct_answer_recorder(overlay)) as direct:
                     await self._run(overlay, through_tunnel, direct, gateway)
             except OSError as error:
@@ -136,11 +136,11 @@ class Prober:
                     for length in Length:
                         packet_bytes = mtu if length is Length.FULL else 0
                         through_tunnel.probe(peer.gateway, (peer.node_id, length), packet_bytes)
-                await self._excuse_slow_daemons(plan)
+                await self._discount_slow_daemons(plan)
                 self._set_tunnel_problems(overlay, self._tunnel_probes.problems(plan, mtu))
             await trio.sleep(self._period_s)
 
-    async def _excuse_slow_daemons(self, plan: OverlayPlan) -> None:
+    async def _discount_slow_daemons(self, plan: OverlayPlan) -> None:
         """Discard missed probes for nodes that also fail to respond promptly to a ping outside the overlay.
 
         Probes are handled by the daemons, so a miss says nothing about the tunnel while either daemon is slow.
@@ -165,7 +165,7 @@ class Prober:
     def _direct_answer_recorder(self, overlay: LocalOverlay) -> Callable[[str], None]:
         def record(node_id: str) -> None:
             before = self._direct_probes.reachable
-            self._direct_probes.record_answer(node_id)
+            self._direct_probes.record_response(node_id)
             if self._direct_probes.reachable != before:
                 log.info("overlay_direct", node=node_id)
                 overlay.reconcile_soon()

@@ -58,8 +58,8 @@ class TunnelProbes:
         names = (peer.node_id for peer in plan.peers)
         return [name for name in names if any(self._tracker.missed((name, length)) for length in Length)]
 
-    def record_answer(self, probe: Probe) -> None:
-        self._tracker.record_answer(probe)
+    def record_response(self, probe: Probe) -> None:
+        self._tracker.record_response(probe)
 
     def reset(self, node_id: str) -> None:
         """Clear a node's missed probes, for example because packets to it take another path from now on."""

@@ -15,16 +15,16 @@ from typing import Literal
 from consensus.model.backup import Dump
 from consensus.model.workload import WorkloadSpec
 
-_OWN = 'if command -v bash >/dev/null; then exec bash -e -o pipefail -c "$1"; fi; exec sh -e -c "$1"'
+_USER_COMMAND_WRAPPER = 'if command -v bash >/dev/null; then exec bash -e -o pipefail -c "$1"; fi; exec sh -e -c "$1"'
 """Runs a user's command, with `pipefail` if bash is available. Without it, a pipeline hides a failure in its first
 command.
 """
-_UNTIL_READ = '"$@" </dev/null || exit; printf %s "$0"; read -r line'
+_AWAIT_ACK_WRAPPER = '"$@" </dev/null || exit; printf %s "$0"; read -r line'
 """Prints an end marker after the output, and waits until the reader acknowledges it.
 
 Docker drops output that is still unread 2 s after a command exits, yet still reports success.
 """
-_OF_LENGTH = 'head -c "$0" | "$@"'
+_FIXED_LENGTH_WRAPPER = 'head -c "$0" | "$@"'
 """Limits the input to a known length, because a TLS connection to an engine cannot be half-closed to signal EOF."""
 _VARIABLE = re.compile(r"\$[{(]?([A-Za-z_][A-Za-z0-9_]*)(?:[})]|:?\?[^}]*\})?")
 _FILE = re.compile(r"""--requirepass\s+"?\$\((?:cat\s|<)\s*["']?(/[^\s"')]+)""")
@@ -32,17 +32,17 @@ _FILE = re.compile(r"""--requirepass\s+"?\$\((?:cat\s|<)\s*["']?(/[^\s"')]+)""")
 
 def build_dump_command(dump: Dump, mark: str) -> list[str]:
     """Return a command that prints the dump. If it succeeds, it then prints `mark` and waits for a line of input."""
-    return ["sh", "-c", _UNTIL_READ, mark, *_build_script(dump, "dump")]
+    return ["sh", "-c", _AWAIT_ACK_WRAPPER, mark, *_build_script(dump, "dump")]
 
 
 def build_restore_command(dump: Dump, size_bytes: int) -> list[str]:
     """Return a command that loads a dump of `size_bytes` bytes from its standard input."""
-    return ["sh", "-c", _OF_LENGTH, str(size_bytes), *_build_script(dump, "restore")]
+    return ["sh", "-c", _FIXED_LENGTH_WRAPPER, str(size_bytes), *_build_script(dump, "restore")]
 
 
 def _build_script(dump: Dump, action: Literal["dump", "restore"]) -> list[str]:
     if dump.preset is None:
-        return ["sh", "-c", _OWN, "sh", dump.command if action == "dump" else dump.restore_command]
+        return ["sh", "-c", _USER_COMMAND_WRAPPER, "sh", dump.command if action == "dump" else dump.restore_command]
     return build_preset_command(dump.preset, action)
 
 

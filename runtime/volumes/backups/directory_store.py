@@ -18,8 +18,8 @@ from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, Store
 from runtime.volumes.results import StoredBackup
 
 _UNFINISHED = ".unfinished"
-_PIECE_BYTES = 256 * 1024
-_UNREADABLE = frozenset({"EIO", "EBADMSG", "EUCLEAN", "EILSEQ", "ENODATA", "EACCES", "EPERM", "EISDIR"})
+_CHUNK_BYTES = 256 * 1024
+_UNREADABLE_ERRNOS = frozenset({"EIO", "EBADMSG", "EUCLEAN", "EILSEQ", "ENODATA", "EACCES", "EPERM", "EISDIR"})
 """Errors caused by bad sectors, failed checksums or file permissions. Not every system defines all of them."""
 
 
@@ -122,10 +122,10 @@ class DirectoryStore:
         unfinished = self._folder / f".{name}~{secrets.token_hex(4)}{_UNFINISHED}"
         with self._store_errors():
             try:
-                with await trio.to_thread.run_sync(_created, unfinished) as out:
+                with await trio.to_thread.run_sync(_create_private, unfinished) as out:
                     async for piece in pieces:
                         await trio.to_thread.run_sync(out.write, piece)
-                    size = await trio.to_thread.run_sync(_synced, out)
+                    size = await trio.to_thread.run_sync(_sync_and_tell, out)
                 unfinished.rename(self._folder / name)
                 await trio.to_thread.run_sync(durable.sync_directory, self._folder)
             finally:
@@ -149,7 +149,7 @@ class DirectoryStore:
         with self._read_errors():
             file = await trio.to_thread.run_sync((self._folder / name).open, "rb")
         with file:
-            async with aclosing(self._pieces(file)) as pieces:
+            async with aclosing(self._read_chunks(file)) as pieces:
                 yield pieces
 
     async def read_range(self, name: str, start: int, size: int) -> bytes:
@@ -163,9 +163,9 @@ class DirectoryStore:
         with self._read_errors():
             return await trio.to_thread.run_sync(read)
 
-    async def _pieces(self, file: BinaryIO) -> AsyncGenerator[bytes, None]:
+    async def _read_chunks(self, file: BinaryIO) -> AsyncGenerator[bytes, None]:
         with self._read_errors():
-            while piece := await trio.to_thread.run_sync(file.read, _PIECE_BYTES):
+            while piece := await trio.to_thread.run_sync(file.read, _CHUNK_BYTES):
                 yield piece
 
     def _check_root(self) -> None:
@@ -177,7 +177,7 @@ class DirectoryStore:
         try:
             yield
         except OSError as error:
-            kind = ObjectUnreadable if errno.errorcode.get(error.errno or 0) in _UNREADABLE else StoreError
+            kind = ObjectUnreadable if errno.errorcode.get(error.errno or 0) in _UNREADABLE_ERRNOS else StoreError
             kind = ObjectMissing if isinstance(error, FileNotFoundError) else kind
             raise kind(f"directory {self._folder}: {error.strerror or error}") from error
 
@@ -189,12 +189,12 @@ class DirectoryStore:
             raise StoreError(f"directory {self._folder}: {error.strerror or error}") from error
 
 
-def _created(path: Path) -> BinaryIO:
+def _create_private(path: Path) -> BinaryIO:
     """Create a file that only its owner can read, because it contains the volume's data."""
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb")
 
 
-def _synced(out: BinaryIO) -> int:
+def _sync_and_tell(out: BinaryIO) -> int:
     out.flush()
     os.fsync(out.fileno())
     return out.tell()

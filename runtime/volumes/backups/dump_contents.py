@@ -13,11 +13,11 @@ _DATABASE = re.compile(rb"CREATE DATABASE (?:/\*.*?\*/ )?(`(?:[^`]|``)+`)")
 _DEFINER = re.compile(rb"DEFINER=`((?:[^`]|``)*)`(?:@`(?:[^`]|``)*`)?(?:\*/)?(?: /\*!\d+)? ?(\w*)")
 _LINE_BYTES = 4096
 """Only this many leading bytes of a line are inspected. Lines with rows can be up to a gigabyte long."""
-_MOST_NAMES = 1000
+_MAX_NAMES = 1000
 """The names are passed in an environment variable, which is limited to 128 KiB."""
 
 
-def survey_mysql(output: Iterable[bytes]) -> tuple[int, dict[str, str]]:
+def inspect_mysql_dump(output: Iterable[bytes]) -> tuple[int, dict[str, str]]:
     """Scan the output of mysqldump, and return its size in bytes and environment variables for the restore script.
 
     The variables hold the quoted database names and the users who own triggers, views and routines, one per line.
@@ -43,4 +43,4 @@ def survey_mysql(output: Iterable[bytes]) -> tuple[int, dict[str, str]]:
 
 
 def _join(names: set[bytes]) -> str:
-    return b"\n".join(sorted(names)[:_MOST_NAMES]).decode(errors="replace").replace("\0", "")
+    return b"\n".join(sorted(names)[:_MAX_NAMES]).decode(errors="replace").replace("\0", "")

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from typing import IO
 
 from runtime.volumes.archive import (
+    CHUNK_BYTES,
     DUMP_MARKS,
-    PIECE_BYTES,
     ArchiveError,
-    Peekable,
+    PeekableReader,
     open_compressor,
     open_decompressor,
     translate_archive_errors,
@@ -43,14 +43,14 @@ class DumpPacker:
 
 def unpack_dump(read: IO[bytes]) -> Iterator[bytes]:
     """Yield the decompressed contents of a stored dump. Raises ArchiveError if it is damaged or not a dump."""
-    source = Peekable(read)
+    source = PeekableReader(read)
     mark = next((mark for mark in DUMP_MARKS.values() if source.peek(len(mark)).startswith(mark)), None)
     if mark is None:
         raise ArchiveError("not a dump")
     source.read(len(mark))
     with translate_archive_errors():
         plain = open_decompressor(source)
-        while piece := plain.read(PIECE_BYTES):
+        while piece := plain.read(CHUNK_BYTES):
             yield piece
 
 

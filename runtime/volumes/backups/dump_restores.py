@@ -16,16 +16,16 @@ from consensus.model.backup import BackupSpec, Dump
 from consensus.model.copy_record import DumpLoad, LiveCopy, copy_id
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.dumps import add_loader, list_replicas
-from consensus.queries.undo import can_undo, describe_keeping
-from consensus.replica.attempts import insist
+from consensus.queries.undo import can_undo, describe_retention
+from consensus.replica.attempts import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.engine.base import VolumeState
 from runtime.engine.errors import EngineError
-from runtime.supervision.containment import contain
+from runtime.supervision.containment import report_error
 from runtime.supervision.workers import Workers
 from runtime.volumes.archive import ArchiveError
-from runtime.volumes.backups.dump_contents import survey_mysql
+from runtime.volumes.backups.dump_contents import inspect_mysql_dump
 from runtime.volumes.backups.dump_format import check_dump, unpack_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.backups.names import parse_name
@@ -40,7 +40,7 @@ from runtime.volumes.results import (
     VolumeNotHere,
     VolumeStorageFull,
 )
-from runtime.volumes.thread_streams import ThreadReader, in_turn
+from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 log = structlog.get_logger()
 
@@ -145,7 +145,7 @@ class DumpRestores:
                 log.warning("dump_not_restored", schedule=request.schedule, backup=request.backup, reason=str(error))
                 result = error
             except Exception as error:
-                contain(f"backup schedule {request.schedule}", error)
+                report_error(f"backup schedule {request.schedule}", error)
                 result = DumpFailed(f"unexpected error: {error!r}")
             finally:
                 done.set()
@@ -177,7 +177,7 @@ class DumpRestores:
             if progress.load is None:
                 raise failure
             await self._end_failed(request.volume, progress.engine_name, progress.load)
-        raise type(failure)(f"{failure}. {self._describe_rest(request.volume, progress)}") from failure
+        raise type(failure)(f"{failure}. {self._describe_aftermath(request.volume, progress)}") from failure
 
     async def _load(
         self, request: RestoreDumpRequest, spec: BackupSpec, stderr: StderrTail, progress: _Progress
@@ -185,20 +185,20 @@ class DumpRestores:
         schedule, name, volume = request.schedule, request.backup, request.volume
         async with self._backups.read(schedule, name) as pieces:
             size_bytes, variables = await trio.to_thread.run_sync(
-                survey_dump, spec.dump, cast(IO[bytes], ThreadReader(pieces))
+                inspect_dump, spec.dump, cast(IO[bytes], ThreadReader(pieces))
             )
         task = await self._commands.find_replica(volume, request.app)
         preset = self._commands.check(spec, task).preset or ""
         if preset:
             await self._commands.call_preset(preset, "prepare", task, stderr, variables)
         found = await self._find_data(volume)
-        undo_id, remark = await self._keep(request)
+        undo_id, remark = await self._make_undo_copy(request)
         load = DumpLoad(backup=name, app=request.app, preset=preset, undo_id=undo_id)
         async with self._backups.read(schedule, name) as pieces:
             # Starting a new data lineage keeps the last backup from before the restore from expiring.
             await self._provider.renew(volume, found, load if can_undo(self._fsm.state) else None)
             progress.load, progress.engine_name = load, found.name
-            async with aclosing(in_turn(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output:
+            async with aclosing(iterate_in_thread(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output:
                 await self._commands.load(self._commands.check(spec, task), task, output, size_bytes, stderr)
         # A restore that has succeeded must not be rolled back because of its timeout.
         with trio.CancelScope(shield=True, deadline=trio.current_time() + _REPORT_S):
@@ -215,14 +215,14 @@ class DumpRestores:
             raise VolumeNotHere(f"volume {volume!r} has no data on node {self._provider.node_id}")
         return found
 
-    async def _keep(self, request: RestoreDumpRequest) -> tuple[str, str]:
+    async def _make_undo_copy(self, request: RestoreDumpRequest) -> tuple[str, str]:
         """Make an undo copy of the volume if possible. Return its ID (or ""), and a message for the user."""
-        if lack := await self._data.explain_lack(request.volume):
+        if lack := await self._data.explain_no_undo_copy(request.volume):
             if request.require_undo:
                 raise VolumeStorageFull(f"nothing was changed, because the current data cannot be kept: {lack}")
             return "", f"The previous data was not kept: {lack}"
         undo_id, state = await self._data.keep(request.volume, f"the restore of {request.backup}"), self._fsm.state
-        return undo_id, f"The previous data is kept {describe_keeping(state, state.volumes[request.volume])}"
+        return undo_id, f"The previous data is kept {describe_retention(state, state.volumes[request.volume])}"
 
     def _require_ended(self, volume: str, engine_name: str) -> None:
         copy = find_live_copy(self._fsm.state, volume, self._provider.node_id)
@@ -250,9 +250,11 @@ class DumpRestores:
 
     async def _end(self, volume: str, engine_name: str, *, is_whole: bool) -> None:
         if can_undo(self._fsm.state):
-            await insist(self._proposer, EndDumpLoad(volume, self._provider.node_id, engine_name, is_whole))
+            await retry_until_committed(
+                self._proposer, EndDumpLoad(volume, self._provider.node_id, engine_name, is_whole)
+            )
 
-    def _describe_rest(self, volume: str, progress: _Progress) -> str:
+    def _describe_aftermath(self, volume: str, progress: _Progress) -> str:
         """Describe the state in which a failed load has left the data."""
         assert progress.load is not None
         copy = find_live_copy(self._fsm.state, volume, self._provider.node_id)
@@ -265,8 +267,8 @@ class DumpRestores:
         return f"The volume may have only part of the dump: the previous data is in kept copy {progress.load.undo_id}"
 
 
-def survey_dump(dump: Dump | None, read: IO[bytes]) -> tuple[int, dict[str, str]]:
+def inspect_dump(dump: Dump | None, read: IO[bytes]) -> tuple[int, dict[str, str]]:
     """Verify a stored dump. Return its uncompressed size, and the variables for its preset's `prepare` step."""
     if dump is not None and dump.preset == "mysql":
-        return survey_mysql(unpack_dump(read))
+        return inspect_mysql_dump(unpack_dump(read))
     return check_dump(read), {}

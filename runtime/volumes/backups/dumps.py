@@ -18,7 +18,7 @@ from consensus.store.state import State
 from runtime.container_access import ExecStream
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
-from runtime.volumes.archive import PIECE_BYTES
+from runtime.volumes.archive import CHUNK_BYTES
 from runtime.volumes.backups.commands import (
     build_dump_command,
     build_environment,
@@ -27,13 +27,13 @@ from runtime.volumes.backups.commands import (
 )
 from runtime.volumes.backups.dump_format import DumpPacker
 from runtime.volumes.results import Compression, DumpFailed, VolumeBusy
-from runtime.volumes.tar_writer import WARNING
+from runtime.volumes.tar_writer import WARNING_PREFIX
 
 START_WAIT_S = 60.0
 """How long a command waits for a replica that is still starting, for example after a move or a failover."""
 _POLL_S = 0.5
 _TAIL_BYTES = 1000
-_MOST_LINES = 3
+_MAX_LINES = 3
 _ERROR = re.compile(rb"\b(error|fatal|panic)\b", re.IGNORECASE)
 
 
@@ -49,10 +49,10 @@ class StderrTail:
         self._tail = (self._tail + data)[-_TAIL_BYTES:]
         *lines, self._line = (line[:_TAIL_BYTES] for line in (self._line + data).split(b"\n"))
         for line in lines:
-            if line.startswith(WARNING.encode()) and len(self.warnings) < _MOST_LINES:
-                self.warnings.append(_flatten(line).removeprefix(WARNING))
-            elif _ERROR.search(line) and len(self._errors) < _MOST_LINES:
-                self._errors.append(line[: _TAIL_BYTES // _MOST_LINES])
+            if line.startswith(WARNING_PREFIX.encode()) and len(self.warnings) < _MAX_LINES:
+                self.warnings.append(_flatten(line).removeprefix(WARNING_PREFIX))
+            elif _ERROR.search(line) and len(self._errors) < _MAX_LINES:
+                self._errors.append(line[: _TAIL_BYTES // _MAX_LINES])
 
     def explain(self, error: str) -> str:
         """Return `error` followed by the end of stderr, as one line of printable characters.
@@ -127,7 +127,7 @@ class DumpCommands:
             if (copy := find_live_copy(self._state(), volume, self._node_id)) and copy.load:
                 raise VolumeBusy(f"volume {volume!r} is being repaired after an interrupted restore")
             async with self._start(task, build_dump_command(dump, mark), env) as command:
-                yield _Output(command, mark.encode(), compression, stderr)
+                yield _DumpChunks(command, mark.encode(), compression, stderr)
 
     async def load(
         self, dump: Dump, task: Task, output: AsyncIterator[bytes], size_bytes: int, stderr: StderrTail
@@ -202,7 +202,7 @@ class DumpCommands:
                 yield command
 
 
-class _Output(AsyncIterator[bytes]):
+class _DumpChunks(AsyncIterator[bytes]):
     """Iterates over a command's output in the dump storage format. Complete output ends with `mark`."""
 
     def __init__(self, command: ExecStream, mark: bytes, compression: Compression, stderr: StderrTail) -> None:
@@ -223,7 +223,7 @@ class _Output(AsyncIterator[bytes]):
         raise StopAsyncIteration
 
     async def _read(self) -> bytes:
-        while len(self._waiting) < PIECE_BYTES and not self._is_done:
+        while len(self._waiting) < CHUNK_BYTES and not self._is_done:
             data = await _receive_stdout(self._command, self._stderr)
             if not data:
                 await _require_success(self._command)

@@ -23,18 +23,18 @@ import msgspec
 from msgspec import Struct
 
 from runtime.volumes.archive import (
+    CHUNK_BYTES,
     INDEX_MARK,
-    PIECE_BYTES,
     ArchiveError,
-    Peekable,
-    compress_pieces,
+    PeekableReader,
+    compress_chunks,
     open_compressor,
     open_decompressor,
     translate_archive_errors,
 )
 from runtime.volumes.results import Compression
-from runtime.volumes.tar_writer import FileReader, Parts, TarWriter
-from runtime.volumes.thread_streams import open_pieces
+from runtime.volumes.tar_writer import DataRegions, FileReader, TarWriter
+from runtime.volumes.thread_streams import open_chunks
 
 BLOCK_BYTES = 32 << 10
 """Four PostgreSQL pages. At this block size, the index takes 0.1 % of the files' size."""
@@ -47,8 +47,8 @@ change: one within the same clock tick, or one through a memory map before the k
 """
 _DIGEST_BYTES = 16
 _LENGTH_BYTES = 4
-_MOST_RECORD_BYTES = 64 << 20
-_MOST_SOURCES = 256
+_MAX_RECORD_BYTES = 64 << 20
+_MAX_SOURCES = 256
 """A block identifies its source with a single byte."""
 _NOT_REUSED = 255
 
@@ -102,7 +102,7 @@ def _compute_digest(block: bytes | memoryview) -> bytes:
 
 
 def _decompress(packed: IO[bytes]) -> Iterator[bytes]:
-    yield from iter(partial(open_decompressor(Peekable(packed)).read, PIECE_BYTES), b"")
+    yield from iter(partial(open_decompressor(PeekableReader(packed)).read, CHUNK_BYTES), b"")
 
 
 class Index:
@@ -117,19 +117,19 @@ class Index:
         first = next(self.records, None)
         if not isinstance(first, _Sources):
             raise ArchiveError("the index names no data")
-        if len(first.names) > _MOST_SOURCES:
+        if len(first.names) > _MAX_SOURCES:
             raise ArchiveError("the index is damaged: it names too much data")
         self.sources = first.names
 
     @staticmethod
     def _read(packed: IO[bytes]) -> Iterator[_Record]:
         with translate_archive_errors():
-            read = open_pieces(_decompress(packed)).read
+            read = open_chunks(_decompress(packed)).read
             if read(len(INDEX_MARK)) != INDEX_MARK:
                 raise ArchiveError("not the index of an incremental backup")
             while length := read(_LENGTH_BYTES):
                 try:
-                    yield _DECODER.decode(read(min(int.from_bytes(length), _MOST_RECORD_BYTES)))
+                    yield _DECODER.decode(read(min(int.from_bytes(length), _MAX_RECORD_BYTES)))
                 except msgspec.DecodeError as error:
                     raise ArchiveError(f"the index is damaged: {error}") from error
 
@@ -142,14 +142,14 @@ def check_index(packed: IO[bytes]) -> list[str]:
     return index.sources
 
 
-class _Previous:
+class _PreviousIndexCursor:
     """A cursor over the previous backup's index that advances along with the files of the new backup."""
 
     def __init__(self, index: Index | None, reused: Collection[str] | None) -> None:
         names = [] if index is None else index.sources
         self.sources = [name for name in names if reused is None or name in reused]
         places = bytes(self.sources.index(name) if name in self.sources else _NOT_REUSED for name in names)
-        self._places = places.ljust(_MOST_SOURCES, bytes([_NOT_REUSED]))
+        self._places = places.ljust(_MAX_SOURCES, bytes([_NOT_REUSED]))
         records = () if index is None else index.records
         self._records = (record for record in records if not isinstance(record, _Literal))
         self._next = next(self._records, None)
@@ -210,7 +210,7 @@ class IncrementWriter(TarWriter):
         self._write_data = write
         self._data_bytes = 0
         self._index = open_compressor(cast(BinaryIO, index), compression)
-        self._previous = _Previous(previous, reused)
+        self._previous = _PreviousIndexCursor(previous, reused)
         self._sources = [*self._previous.sources, name]
         self._used_bytes = [0] * len(self._sources)
         self._progress = progress
@@ -244,11 +244,11 @@ class IncrementWriter(TarWriter):
     def _add_record(self, record: _Record) -> None:
         encoded = _ENCODER.encode(record)
         self._records += len(encoded).to_bytes(_LENGTH_BYTES) + encoded
-        if len(self._records) >= PIECE_BYTES:
+        if len(self._records) >= CHUNK_BYTES:
             self._index.write(self._records)
             self._records = bytearray()
 
-    def _add_data(self, name: str, file: FileReader, status: os.stat_result, parts: Parts) -> None:
+    def _add_data(self, name: str, file: FileReader, status: os.stat_result, parts: DataRegions) -> None:
         stamp = b"%x %x %x %x" % (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
         is_unchanged = self._previous.find_stamp(name) == stamp
         self._end_literal()
@@ -287,7 +287,7 @@ class IncrementWriter(TarWriter):
         return _Span(at, len(data), bytes(digests), bytes(sources), offsets)
 
 
-def _split(parts: Parts) -> Iterator[tuple[int, int]]:
+def _split(parts: DataRegions) -> Iterator[tuple[int, int]]:
     """Yield the offset and size of each span. Spans end at fixed offsets, so a new hole shifts few blocks."""
     for at, size in parts:
         end = at + size
@@ -302,7 +302,7 @@ class _Source:
 
     def __init__(self, name: str, plain: Iterable[bytes]) -> None:
         self._name = name
-        self._plain = open_pieces(self._name_errors(name, plain))
+        self._plain = open_chunks(self._name_errors(name, plain))
         self._at = 0
 
     @staticmethod
@@ -315,7 +315,7 @@ class _Source:
 
     def read_block(self, offset: int, size: int, digest: bytes) -> bytes:
         """Read the block at `offset`. Raises ArchiveError if it does not match `digest`."""
-        while self._at < offset and (skipped := self._plain.read(min(offset - self._at, PIECE_BYTES))):
+        while self._at < offset and (skipped := self._plain.read(min(offset - self._at, CHUNK_BYTES))):
             self._at += len(skipped)
         block = self._plain.read(size)
         self._at += len(block)
@@ -332,7 +332,7 @@ def rebuild_archive(index: Index, data: Sequence[IO[bytes]], compression: Compre
     Args:
         data: the compressed data of each of the index's sources.
     """
-    return compress_pieces(rebuild_tar(index, [*map(_decompress, data)]), compression)
+    return compress_chunks(rebuild_tar(index, [*map(_decompress, data)]), compression)
 
 
 def rebuild_tar(
@@ -349,7 +349,7 @@ def rebuild_tar(
             parts += _read_span(record, sources)
             size += record.size
             progress(record.size)
-        if size >= PIECE_BYTES:
+        if size >= CHUNK_BYTES:
             yield b"".join(parts)
             parts, size = [], 0
     yield b"".join(parts)

@@ -18,19 +18,19 @@ import structlog
 import trio
 
 from runtime.volumes import sealing
-from runtime.volumes.archive import PIECE_BYTES, ArchiveError
+from runtime.volumes.archive import CHUNK_BYTES, ArchiveError
 from runtime.volumes.backups.increment_format import IncrementWriter, Index, check_index, rebuild_archive
 from runtime.volumes.backups.names import BackupName, list_unused_data, name_data, parse_data_name
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.stored_pieces import read_key, read_stored, write_stored
 from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.results import ArchiveRefused, BackupStoreFailed, Compression
-from runtime.volumes.thread_streams import ThreadReader, in_turn
+from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 log = structlog.get_logger()
 
 DATA_FOLDER = "data"
-LONGEST_CHAIN = 30
+MAX_CHAIN_LENGTH = 30
 """Maximum backups per chain. A restore reads the data of all of them concurrently."""
 FindKey = Callable[[], Awaitable[sealing.Key | None]]
 """A function that returns the encryption key for a new chain."""
@@ -81,7 +81,7 @@ class Increment:
         if missing := [name for name in sources if name not in sizes]:
             raise StoreError(f"its data {DATA_FOLDER}/{missing[0]} is missing")
         first_bytes, *later_bytes = (sizes[name] for name in sources)
-        if len(sources) < LONGEST_CHAIN and sum(later_bytes) < first_bytes:
+        if len(sources) < MAX_CHAIN_LENGTH and sum(later_bytes) < first_bytes:
             self.base, self._sources, self._key = previous.base, sources, key
 
     def make_writer(
@@ -110,7 +110,7 @@ class Increment:
         if self._sources and (missing := set(self._sources) - (await _list_sizes(self._data)).keys()):
             raise StoreError(f"{DATA_FOLDER}/{min(missing)}, on which the backup builds, was deleted meanwhile")
         self._index.seek(0)
-        async with aclosing(in_turn(iter(partial(self._index.read, PIECE_BYTES), b""))) as pieces:
+        async with aclosing(iterate_in_thread(iter(partial(self._index.read, CHUNK_BYTES), b""))) as pieces:
             return size_bytes + await write_stored(self._indexes, name, pieces, self._key)
 
 
@@ -163,7 +163,7 @@ class Increments:
 
 async def _rebuild(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
     try:
-        async with aclosing(in_turn(pieces)) as rebuilt:
+        async with aclosing(iterate_in_thread(pieces)) as rebuilt:
             async for piece in rebuilt:
                 yield piece
     except ArchiveError as error:

@@ -13,8 +13,8 @@ from itertools import accumulate
 from msgspec import Struct
 
 from consensus.clock_steps import NO_STEPS, Steps
-from consensus.model.backup import LEAST_KEPT, BackupSchedule, Retention
-from consensus.model.namespace import word
+from consensus.model.backup import MIN_KEPT, BackupSchedule, Retention
+from consensus.model.namespace import flatten_reference
 from runtime.volumes.results import Compression, StoredBackup
 
 _STAMP = "%Y%m%dT%H%M%SZ"
@@ -81,7 +81,14 @@ def backup_name(
 ) -> str:
     stamp = datetime.fromtimestamp(began_s, UTC).strftime(_STAMP)
     kind = f"{dump}.dump" if dump else f"from{base}.index" if base else "tar"
-    parts = f"{word(volume)}-{stamp}-{number}", owner, line, kind, _SUFFIXES[compression], "sealed" if sealed else ""
+    parts = (
+        f"{flatten_reference(volume)}-{stamp}-{number}",
+        owner,
+        line,
+        kind,
+        _SUFFIXES[compression],
+        "sealed" if sealed else "",
+    )
     return ".".join(filter(None, parts))
 
 
@@ -137,12 +144,14 @@ def list_unused_data(data: Iterable[str], kept: Iterable[BackupName], newest: Ba
     ]
 
 
-def backups_of(volume: str, names: Iterable[str]) -> list[BackupName]:
+def select_volume_backups(volume: str, names: Iterable[str]) -> list[BackupName]:
     """Return the backups of `volume` among `names`, newest first.
 
     Backups of the same schedule are ordered by number, since their times may come from a wrong clock.
     """
-    backups = [name for text in names if (name := parse_name(text)) is not None and name.volume == word(volume)]
+    backups = [
+        name for text in names if (name := parse_name(text)) is not None and name.volume == flatten_reference(volume)
+    ]
     latest_s: dict[str, float] = {}
     ranks = {}
     for name in sorted(backups, key=lambda name: (name.number, name.began_s), reverse=True):
@@ -172,7 +181,7 @@ def measure_backups(
     ]
 
 
-def list_candidates(stored: Iterable[StoredBackup], dump: str, restored_line: str = "") -> list[StoredBackup]:
+def list_restore_candidates(stored: Iterable[StoredBackup], dump: str, restored_line: str = "") -> list[StoredBackup]:
     """Return the candidates to restore by default among backups of kind `dump`. Two mean the user must choose.
 
     `stored` is ordered with the default first. A schedule keeps running after its machine was lost, so its newest
@@ -191,8 +200,10 @@ def list_candidates(stored: Iterable[StoredBackup], dump: str, restored_line: st
     return [newest] if largest is newest or is_restored else [newest, largest]
 
 
-def explain_doubt(candidates: Sequence[StoredBackup]) -> str:
-    """Return why the user must choose between the results of `list_candidates`, or "" if no choice is needed."""
+def explain_ambiguity(candidates: Sequence[StoredBackup]) -> str:
+    """Return why the user must choose between the results of `list_restore_candidates`, or "" if no choice is
+    needed.
+    """
     if len(candidates) < 2:
         return ""
     newest, earlier = (f"{each.name} ({each.total_bytes} bytes)" for each in candidates)
@@ -203,7 +214,9 @@ def explain_doubt(candidates: Sequence[StoredBackup]) -> str:
     )
 
 
-def expired(newest_first: list[BackupName], keep: Retention, now_s: float, steps: Steps = NO_STEPS) -> list[BackupName]:
+def select_expired(
+    newest_first: list[BackupName], keep: Retention, now_s: float, steps: Steps = NO_STEPS
+) -> list[BackupName]:
     """Return the backups that the retention policy `keep` allows to be deleted.
 
     The newest backup of each data lineage and kind never expires. Later backups hold different data or need different
@@ -215,7 +228,7 @@ def expired(newest_first: list[BackupName], keep: Retention, now_s: float, steps
         name
         for place, (name, began_s) in enumerate(zip(newest_first, times_s, strict=True))
         if name is not newest[name.line, name.dump]
-        and ((keep.count is not None and place >= keep.count) or (place >= LEAST_KEPT and now_s - began_s > keep.age_s))
+        and ((keep.count is not None and place >= keep.count) or (place >= MIN_KEPT and now_s - began_s > keep.age_s))
     ]
 
 

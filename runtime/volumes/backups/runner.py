@@ -16,10 +16,10 @@ import trio
 from consensus.commands import EndBackup, EndVerification
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.quantity import Duration
-from consensus.replica.attempts import insist
+from consensus.replica.attempts import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.supervision.containment import contain
+from runtime.supervision.containment import report_error
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.backups.dumps import StderrTail
 from runtime.volumes.backups.slots import Slots
@@ -29,15 +29,15 @@ from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
-PATIENCE_S = 300.0
+SLOT_WAIT_S = 300.0
 """How long a run waits for a regular slot before it may use a spare one. Capped at half of the run's timeout."""
-_PAUSES_S = (0.0, 10.0, 60.0, 300.0, 1200.0, 3600.0)
+_CRASH_BACKOFF_S = (0.0, 10.0, 60.0, 300.0, 1200.0, 3600.0)
 """Delay before rerunning interrupted runs, indexed by the number of recent crashes, which those runs may have
 caused.
 """
 
 
-class _Turn:
+class _StartDelay:
     """Tracks why a run has not started yet, for the error message if it times out."""
 
     def __init__(self) -> None:
@@ -68,7 +68,7 @@ class BackupRunner:
         crashes: int = 0,
     ) -> None:
         self.slots = Slots(slots)
-        self._pause_s = _PAUSES_S[min(crashes, len(_PAUSES_S) - 1)]
+        self._pause_s = _CRASH_BACKOFF_S[min(crashes, len(_CRASH_BACKOFF_S) - 1)]
         self._interrupted: set[tuple[str, BackupRun]] | None = None
         self._resume_at_s = 0.0
         self._node_id = node_id
@@ -100,49 +100,49 @@ class BackupRunner:
         return wanted
 
     @asynccontextmanager
-    async def _take_turn(self, schedule: BackupSchedule, run: BackupRun, turn: _Turn) -> AsyncIterator[None]:
+    async def _acquire_slot(self, schedule: BackupSchedule, run: BackupRun, turn: _StartDelay) -> AsyncIterator[None]:
         if (schedule.name, run) in (self._interrupted or ()) and trio.current_time() < self._resume_at_s:
             turn.delay = f"the daemon of node {self._node_id} crashed during the backup, so it was postponed"
             log.warning("backup_postponed", schedule=schedule.name, pause_s=self._pause_s, reason="the daemon crashed")
             await trio.sleep_until(self._resume_at_s)
         turn.delay = f"node {self._node_id} was busy with other backups; give the schedule another time or timeout"
-        async with self.slots.take(min(PATIENCE_S, schedule.spec.timeout_s / 2)):
+        async with self.slots.take(min(SLOT_WAIT_S, schedule.spec.timeout_s / 2)):
             turn.delay = ""
             yield
 
     async def _verify(self, schedule: BackupSchedule, run: BackupRun) -> None:
         name, spec = schedule.name, schedule.spec
-        end, turn = None, _Turn()
+        end, turn = None, _StartDelay()
         with trio.move_on_after(spec.timeout_s):
             try:
-                async with self._take_turn(schedule, run, turn):
+                async with self._acquire_slot(schedule, run, turn):
                     backup = await self._backups.verify(name)
                 end = EndVerification(name, run.number, stored=backup.name, size_bytes=backup.size_bytes)
             except (StoreError, VolumeError) as failure:
                 end = EndVerification(name, run.number, str(failure))
             except Exception as failure:
-                contain(f"backup schedule {name}", failure)
+                report_error(f"backup schedule {name}", failure)
                 end = EndVerification(name, run.number, f"unexpected error: {failure!r}")
         end = end or EndVerification(name, run.number, turn.describe_timeout(spec.timeout))
         log.info("backup_verified", schedule=name, stored=end.stored, problem=end.error)
-        await insist(self._proposer, end)
+        await retry_until_committed(self._proposer, end)
 
     async def _back_up(self, schedule: BackupSchedule, run: BackupRun) -> None:
         # The cluster rejects the result only if the backup has already been ended.
-        await insist(self._proposer, await self._make(schedule, run))
+        await retry_until_committed(self._proposer, await self._make(schedule, run))
 
     async def _make(self, schedule: BackupSchedule, run: BackupRun) -> EndBackup:
         name, spec = schedule.name, schedule.spec
-        error, stderr, turn = "", StderrTail(), _Turn()
+        error, stderr, turn = "", StderrTail(), _StartDelay()
         with trio.move_on_after(spec.timeout_s):
             try:
-                async with self._take_turn(schedule, run, turn):
+                async with self._acquire_slot(schedule, run, turn):
                     log.info("backup_begins", schedule=name, volume=spec.volume, number=run.number)
                     backup = await self._backups.make(schedule, run, stderr)
             except (StoreError, VolumeError) as failure:
                 error = str(failure)
             except Exception as failure:
-                contain(f"backup schedule {name}", failure)
+                report_error(f"backup schedule {name}", failure)
                 error = f"unexpected error: {failure!r}"
             else:
                 log.info("backup_done", schedule=name, stored=backup.stored, size_bytes=backup.size_bytes)

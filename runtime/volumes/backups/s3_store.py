@@ -47,7 +47,7 @@ _MIB = 1 << 20
 MIN_PART_BYTES = 16 * _MIB
 _BUFFERED_PARTS = 3
 """One part is filled while the others are sent. Parts larger than the minimum size are buffered on disk."""
-_SPOOL = "/var/tmp"
+_SPOOL_DIRECTORY = "/var/tmp"
 """Directory for buffering large parts. `/tmp` is avoided because it is often in memory."""
 _GROWTH_FACTOR = 1.25
 _SMALL_BODY_BYTES = 64 * 1024
@@ -125,12 +125,12 @@ def _spool(buffer: IO[bytes], data: bytes) -> IO[bytes]:
     """Append `data` to `buffer`, first moving an in-memory buffer to a temporary file. Return the file."""
     try:
         if isinstance(memory := buffer, io.BytesIO):
-            buffer = tempfile.TemporaryFile(dir=_SPOOL if os.access(_SPOOL, os.W_OK) else None)  # noqa: SIM115
+            buffer = tempfile.TemporaryFile(dir=_SPOOL_DIRECTORY if os.access(_SPOOL_DIRECTORY, os.W_OK) else None)  # noqa: SIM115
             buffer.write(memory.getvalue())
         buffer.write(data)
     except OSError as error:
         buffer.close()
-        raise StoreError(f"a part of the upload cannot be buffered in {_SPOOL}: {error.strerror}") from error
+        raise StoreError(f"a part of the upload cannot be buffered in {_SPOOL_DIRECTORY}: {error.strerror}") from error
     return buffer
 
 
@@ -187,7 +187,7 @@ class S3Store:
         return folder
 
     @property
-    def _where(self) -> str:
+    def _describe_location(self) -> str:
         return f"bucket {self._target.bucket!r} at {self._target.endpoint or 'AWS'}"
 
     async def stored(self) -> list[StoredBackup]:
@@ -217,7 +217,9 @@ class S3Store:
             last = max([*keys, *(f"{each}\U0010ffff" for each in prefixes)], default="")
             token = page.get("NextContinuationToken")
             if not (token or last) or (token or last) in tried:
-                raise StoreError(f"{self._where}: the listing of {self._prefix!r} is truncated and cannot be continued")
+                raise StoreError(
+                    f"{self._describe_location}: the listing of {self._prefix!r} is truncated and cannot be continued"
+                )
             tried.add(token or last)
             position = {"ContinuationToken": token} if token else {"StartAfter": last}
 
@@ -310,7 +312,7 @@ class S3Store:
                 await self._in_thread(self._complete, key, upload_id, ordered, size)
             else:
                 await self._in_thread(self._put, key, buffers[-1])
-            await self._in_thread(self._check, key, size)
+            await self._in_thread(self._verify_upload, key, size)
         except BaseException:
             if upload_id:
                 await self._abort_upload(key, upload_id)
@@ -324,7 +326,7 @@ class S3Store:
         """Store an object with one request, without copying it."""
         with io.BytesIO(data) as body:
             await self._in_thread(self._put, self._prefix + name, body)
-        await self._in_thread(self._check, self._prefix + name, len(data))
+        await self._in_thread(self._verify_upload, self._prefix + name, len(data))
 
     def _begin(self, key: str) -> str:
         return str(self._client().create_multipart_upload(Bucket=self._target.bucket, Key=key)["UploadId"])
@@ -352,7 +354,7 @@ class S3Store:
             if not is_gone or client.head_object(Bucket=bucket, Key=key)["ContentLength"] != size:
                 raise
 
-    def _check(self, key: str, size: int) -> None:
+    def _verify_upload(self, key: str, size: int) -> None:
         """Verify that the uploaded object exists with the expected size.
 
         botocore accepts any 200 response as success, even from the web server at a wrong endpoint.
@@ -366,7 +368,7 @@ class S3Store:
                 return  # The access key may write, but not read.
             raise
         if found != size:
-            raise StoreError(f"{self._where}: it accepted {size} bytes as {key!r}, and has {found}")
+            raise StoreError(f"{self._describe_location}: it accepted {size} bytes as {key!r}, and has {found}")
 
     def _abort(self, key: str, upload_id: str) -> None:
         self._client().abort_multipart_upload(Bucket=self._target.bucket, Key=key, UploadId=upload_id)
@@ -406,7 +408,7 @@ class S3Store:
             kind = StoreUnavailable if failed.get("Code") in _TRANSIENT_CODES else StoreError
             kind = DeletionRefused if failed.get("Code") in _CANNOT_DELETE else kind
             reason = f"{failed.get('Code', '?')}: {failed.get('Message', '')}"
-            raise kind(f"{self._where}: {failed.get('Key')!r} was not deleted: {reason}")
+            raise kind(f"{self._describe_location}: {failed.get('Key')!r} was not deleted: {reason}")
         return True
 
     @asynccontextmanager
@@ -414,7 +416,7 @@ class S3Store:
         key = self._prefix + name
         answer = await self._in_thread(self._get, key, {})
         try:
-            async with aclosing(self._pieces(key, answer)) as pieces:
+            async with aclosing(self._read_chunks(key, answer)) as pieces:
                 yield pieces
         finally:
             answer["Body"].close()
@@ -423,7 +425,7 @@ class S3Store:
         answer: dict[str, Any] = self._client().get_object(Bucket=self._target.bucket, Key=key, **part)
         return answer
 
-    async def _pieces(self, key: str, answer: dict[str, Any]) -> AsyncGenerator[bytes, None]:
+    async def _read_chunks(self, key: str, answer: dict[str, Any]) -> AsyncGenerator[bytes, None]:
         """Stream an object's body, resuming with a range request if the connection breaks.
 
         Reading a large backup can take hours.
@@ -550,7 +552,7 @@ class S3Store:
         from botocore.httpsession import URLLib3SSLError
         from botocore.parsers import ResponseParserError
 
-        where = self._where
+        where = self._describe_location
         try:
             yield
         except exceptions.ClientError as error:

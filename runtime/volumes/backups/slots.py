@@ -8,12 +8,12 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import trio
 
 _BYTES_PER_SLOT = 2 << 30
-_MOST_SLOTS = 4
+_MAX_SLOTS = 4
 
 
 def count_slots(memory_bytes: int) -> int:
     """Return the number of regular slots for a machine. An upload to S3 takes about 60 MiB, and a read less."""
-    return min(_MOST_SLOTS, max(1, memory_bytes // _BYTES_PER_SLOT))
+    return min(_MAX_SLOTS, max(1, memory_bytes // _BYTES_PER_SLOT))
 
 
 class Slots:

@@ -8,7 +8,7 @@ from typing import Protocol
 
 from runtime.volumes.results import StoredBackup
 
-_PIECE_BYTES = 1 << 20
+_CHUNK_BYTES = 1 << 20
 
 
 class StoreError(Exception):
@@ -61,8 +61,8 @@ async def write_bytes(store: BackupStore, name: str, data: bytes) -> int:
     """Store an object from memory, and return its stored size. Raises StoreError."""
 
     async def split() -> AsyncGenerator[bytes, None]:
-        for start in range(0, len(data), _PIECE_BYTES):
-            yield data[start : start + _PIECE_BYTES]
+        for start in range(0, len(data), _CHUNK_BYTES):
+            yield data[start : start + _CHUNK_BYTES]
 
     async with aclosing(split()) as pieces:
         return await store.write(name, pieces)

@@ -12,7 +12,7 @@ import trio
 from runtime.volumes import sealing
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.results import ArchiveRefused, BackupStoreFailed
-from runtime.volumes.thread_streams import ThreadReader, in_turn
+from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 Secret = bytes | sealing.Key | None
 """A passphrase or a key derived from one; None for unencrypted backups."""
@@ -42,7 +42,7 @@ async def write_stored(store: BackupStore, name: str, pieces: AsyncIterator[byte
     Raises StoreError, or any error from the iterator.
     """
     if key is not None:
-        pieces = _SealedPieces(pieces, sealing.Sealer(key))
+        pieces = _EncryptedChunks(pieces, sealing.Sealer(key))
     return await store.write(name, pieces)
 
 
@@ -54,9 +54,9 @@ async def read_stored(store: BackupStore, name: str, secret: Secret) -> AsyncIte
     """
     async with store.read(name) as stored:
         if secret is None:
-            yield _StoredPieces(stored)
+            yield _StoredChunks(stored)
         else:
-            async with _unsealed(_StoredPieces(stored), secret) as plain:
+            async with _decrypt(_StoredChunks(stored), secret) as plain:
                 yield plain
 
 
@@ -78,7 +78,7 @@ async def read_key(store: BackupStore, name: str, passphrase: bytes) -> sealing.
         return await trio.to_thread.run_sync(find, cast(IO[bytes], ThreadReader(pieces)))
 
 
-class _StoredPieces(AsyncIterator[bytes]):
+class _StoredChunks(AsyncIterator[bytes]):
     """Iterates over a stored backup's chunks, translating StoreError into BackupStoreFailed."""
 
     def __init__(self, pieces: AsyncIterator[bytes]) -> None:
@@ -91,7 +91,7 @@ class _StoredPieces(AsyncIterator[bytes]):
             raise BackupStoreFailed(str(error)) from error
 
 
-class _SealedPieces(AsyncIterator[bytes]):
+class _EncryptedChunks(AsyncIterator[bytes]):
     """Iterates over an archive's chunks, encrypting them."""
 
     def __init__(self, pieces: AsyncIterator[bytes], sealer: sealing.Sealer) -> None:
@@ -110,7 +110,7 @@ class _SealedPieces(AsyncIterator[bytes]):
 
 
 @asynccontextmanager
-async def _unsealed(
+async def _decrypt(
     pieces: AsyncIterator[bytes], passphrase: bytes | sealing.Key
 ) -> AsyncIterator[AsyncIterator[bytes]]:
     """Decrypt the chunks of an encrypted archive. Raises ArchiveRefused."""
@@ -121,11 +121,11 @@ async def _unsealed(
             raise ArchiveRefused("not an encrypted archive")
 
     await trio.to_thread.run_sync(check_magic)
-    plain = sealing.opened(source, passphrase)
+    plain = sealing.decrypt_chunks(source, passphrase)
 
     async def each() -> AsyncGenerator[bytes, None]:
         try:
-            async with aclosing(in_turn(plain)) as opened:
+            async with aclosing(iterate_in_thread(plain)) as opened:
                 async for piece in opened:
                     yield piece
         except sealing.SealBroken as error:

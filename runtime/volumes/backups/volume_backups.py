@@ -16,7 +16,7 @@ from nacl.exceptions import CryptoError
 from consensus import clock
 from consensus.log.features import COMPARED_AGES
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
-from consensus.model.namespace import short, word
+from consensus.model.namespace import flatten_reference, short
 from consensus.queries.copy_records import records_copies
 from consensus.store.state import State
 from runtime.user_urls import UserUrls
@@ -28,18 +28,18 @@ from runtime.volumes.backups.increments import DATA_FOLDER, Increments
 from runtime.volumes.backups.names import (
     BackupName,
     backup_name,
-    backups_of,
-    expired,
     measure_backups,
     owner_mark,
     parse_name,
+    select_expired,
+    select_volume_backups,
 )
 from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.slots import Slots
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.stored_pieces import WritingKeys, read_stored, write_stored
-from runtime.volumes.data import ArchivePieces, VolumeData
+from runtime.volumes.data import ArchiveChunks, VolumeData
 from runtime.volumes.results import (
     ArchiveRefused,
     ArrivedData,
@@ -56,7 +56,7 @@ log = structlog.get_logger()
 
 _HEADER_BYTES = 2048
 """Estimated size of one file's headers and padding in an archive."""
-_READ_PATIENCE_S = 5.0
+_READ_SLOT_WAIT_S = 5.0
 """How long a restore or download waits for a regular slot. It is short because a user is waiting."""
 
 
@@ -70,11 +70,11 @@ class FinishedBackup(Struct, frozen=True, kw_only=True):
     stored_number: int = 0
 
 
-class SnapshotWitness(Protocol):
+class SnapshotObserver(Protocol):
     """Observer that is notified when a snapshot-based backup has taken its snapshot, and when it is stored."""
 
-    async def note_snapshot(self) -> None: ...
-    def note_stored(self, number: int) -> None: ...
+    async def record_snapshot(self) -> None: ...
+    def on_stored(self, number: int) -> None: ...
 
 
 class VolumeBackups:
@@ -101,7 +101,7 @@ class VolumeBackups:
         unseal: Callable[[bytes], bytes],
         urls: UserUrls | None = None,
         commands: DumpCommands | None = None,
-        find_witness: Callable[[BackupSpec], Awaitable[SnapshotWitness | None]] | None = None,
+        find_witness: Callable[[BackupSpec], Awaitable[SnapshotObserver | None]] | None = None,
         slots: int = 1,
         verify_archive: Callable[[BackupSchedule, Callable[[str], Awaitable[None]]], Awaitable[None]] | None = None,
     ) -> None:
@@ -165,8 +165,8 @@ class VolumeBackups:
                 source = partial(source, make_writer=partial(increment.make_writer, name, spec.compression))
             witness = None if self._find_witness is None else await self._find_witness(spec)
             pieces = await stack.enter_async_context(source())
-            if witness is not None and isinstance(pieces, ArchivePieces) and pieces.is_snapshot:
-                await witness.note_snapshot()
+            if witness is not None and isinstance(pieces, ArchiveChunks) and pieces.is_snapshot:
+                await witness.record_snapshot()
             if self._data.line(spec.volume) != line:
                 raise VolumeBusy(f"the data of volume {spec.volume!r} was replaced during the backup")
             if increment is None:
@@ -175,15 +175,17 @@ class VolumeBackups:
                 size_bytes = await increment.store(name, pieces)
         warnings = [
             *stderr.warnings,
-            pieces.warning if isinstance(pieces, ArchivePieces) else "",
+            pieces.warning if isinstance(pieces, ArchiveChunks) else "",
             "" if increment is None else increment.warning,
         ]
         deleted = 0
         try:
-            known = backups_of(spec.volume, [stored.name for stored in await store.stored() if is_own(stored.name)])
+            known = select_volume_backups(
+                spec.volume, [stored.name for stored in await store.stored() if is_own(stored.name)]
+            )
             kept = set(known)
             # Use cluster time, as the names do. If this node's clock is wrong, all old backups might look expired.
-            for old in expired(known, spec.keep, clock.expiry_s(run.started_at_s), clock.get_steps()):
+            for old in select_expired(known, spec.keep, clock.expiry_s(run.started_at_s), clock.get_steps()):
                 # Never delete the new backup: unmarked backups from a time when the clock was ahead look newer than it.
                 if old.text != name:
                     await store.remove(old.text)
@@ -197,7 +199,7 @@ class VolumeBackups:
             warnings.append(f"not all expired backups were deleted: {error}")
             log.warning("old_backups_not_deleted", schedule=schedule.name, reason=str(error))
         if witness is not None:
-            witness.note_stored(number)
+            witness.on_stored(number)
         return FinishedBackup(
             stored=name,
             size_bytes=size_bytes,
@@ -286,7 +288,7 @@ class VolumeBackups:
         try:
             with fail_fast():
                 sizes = {stored.name: stored.size_bytes for stored in await self.open_store(spec).stored()}
-            names = backups_of(spec.volume, sizes)
+            names = select_volume_backups(spec.volume, sizes)
             data = await self._open_increments(spec).measure_data() if any(name.base for name in names) else {}
         except StoreError as error:
             raise BackupStoreFailed(str(error)) from error
@@ -304,13 +306,13 @@ class VolumeBackups:
     @asynccontextmanager
     async def read(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream the decrypted contents of backup `name` for a restore."""
-        async with self._restores.take(_READ_PATIENCE_S), self._read(schedule, name) as pieces:
+        async with self._restores.take(_READ_SLOT_WAIT_S), self._read(schedule, name) as pieces:
             yield pieces
 
     @asynccontextmanager
     async def download(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream a backup to a client. Downloads have their own slots, so a slow client cannot delay a restore."""
-        async with self._downloads.take(_READ_PATIENCE_S), self._read(schedule, name) as pieces:
+        async with self._downloads.take(_READ_SLOT_WAIT_S), self._read(schedule, name) as pieces:
             yield pieces
 
     @asynccontextmanager
@@ -354,7 +356,7 @@ class VolumeBackups:
 
     def open_store(self, spec: BackupSpec, expected_bytes: int = 0, *, folder: str = "") -> BackupStore:
         """Return the schedule's store in its target, or the store of a subfolder. Raises StoreError."""
-        target, place = spec.target, f"{word(spec.name)}/{folder}".removesuffix("/")
+        target, place = spec.target, f"{flatten_reference(spec.name)}/{folder}".removesuffix("/")
         if isinstance(target, S3Target):
             sealed = target.secret_key_sealed
             secret_key = None if sealed is None else self._unseal_secret(sealed, "secret_access_key").decode()
@@ -380,7 +382,7 @@ class VolumeBackups:
 async def _find_last(store: BackupStore, volume: str, owner: str) -> BackupName | None:
     """Return the newest stored backup with the mark `owner`, or None if there is none or listing fails."""
     try:
-        names = backups_of(volume, [stored.name for stored in await store.stored()])
+        names = select_volume_backups(volume, [stored.name for stored in await store.stored()])
     except StoreError:
         return None  # The access key may allow only writes. Pruning reports the error later.
     return next((name for name in names if owner and name.owner == owner), None)

@@ -24,7 +24,7 @@ from runtime.volumes.results import VolumeError
 log = structlog.get_logger()
 
 _TIMEOUT_S = 3.0
-_LEADER_FIRST_S = 0.3
+_LEADER_HEAD_START_S = 0.3
 """The leader's head start before the mirrors are asked too. It is short because, after a stall, a lease may have only a
 second left.
 """
@@ -89,7 +89,7 @@ class Grants:
         with trio.move_on_after(_TIMEOUT_S):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(ask_leader)
-                with trio.move_on_after(_LEADER_FIRST_S):
+                with trio.move_on_after(_LEADER_HEAD_START_S):
                     await has_failed.wait()
                 if length_s <= LEASE_S:
                     volumes = await self._gather_promises(plan, lags)

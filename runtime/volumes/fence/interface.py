@@ -23,7 +23,7 @@ class Timer(Struct, frozen=True):
     ends_at_s: float
 
 
-class Enforced(Struct, frozen=True):
+class EnforcedFence(Struct, frozen=True):
     """The state of a fence, as read from the kernel.
 
     Attributes:
@@ -38,7 +38,7 @@ class Enforced(Struct, frozen=True):
 class Fence(Protocol):
     """The packet filter of one network namespace. It outlives the daemon, and each change is atomic."""
 
-    def read(self) -> Enforced:
+    def read(self) -> EnforcedFence:
         """Return the fence's current state in the kernel."""
 
     def start_timer(self, length_s: float) -> Timer:

@@ -16,8 +16,8 @@ import trio
 
 from consensus.commands import ExtendLease, ReportFence, UnconfirmWalStream
 from consensus.model.app_spec import AppSpec
-from consensus.model.task import HOLDER
-from consensus.model.volume_group import LEASE_S, LONGEST_LEASE_S, RENEW_S, SYNC_INTERVAL_S, VolumeGroup
+from consensus.model.task import NETWORK_HOLDER
+from consensus.model.volume_group import LEASE_S, MAX_LEASE_S, RENEW_S, SYNC_INTERVAL_S, VolumeGroup
 from consensus.queries.databases import must_announce_start
 from consensus.queries.durable_responses import find_sync_interval_s
 from consensus.queries.volume_groups import explain_unfenceable, find_group, merge_policies
@@ -28,7 +28,7 @@ from runtime import labels
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.network.overlay.attachment import NetworkNotReady
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 from runtime.supervision.restarts import keep_running
 from runtime.tasks.fences import Fences
 from runtime.volumes.fence.grants import Grants
@@ -44,13 +44,13 @@ _LAG_AT_STOP_S = 15.0
 _LIST_TIMEOUT_S = 10.0
 _EXTEND_TIMEOUT_S = 5.0
 _CHECK_AGAIN_S = 60.0
-_LASTING_S = 2.0
+_REPORT_AFTER_S = 2.0
 """Minimum duration of a problem before it is reported, since a container that has just exited cannot be fenced
 either.
 """
 _SETTLE_S = 5.0
 """How long connections need, after a fence reopens, to retransmit the dropped packets."""
-_SEARCHES = 3
+_MAX_SEARCH_ATTEMPTS = 3
 """Maximum attempts to find an earlier daemon's fences while the search fails for some container."""
 
 
@@ -60,10 +60,10 @@ class Replicas(Protocol):
     @property
     def running(self) -> Mapping[str, ContainerState]: ...
 
-    def note_fence(self, task_id: str, *, is_closed: bool) -> None: ...
+    def on_fence_change(self, task_id: str, *, is_closed: bool) -> None: ...
 
 
-class FenceKeeper(Fences):
+class FenceController(Fences):
     """Maintains one node's fences and renews their leases. Idle on a node with no volumes in its storage pool.
 
     Args:
@@ -98,7 +98,7 @@ class FenceKeeper(Fences):
         self._obstacle = obstacle
         self._should_fence = not obstacle
         self._check_at_s = float("inf") if obstacle else float("-inf")
-        self._searches = 0 if obstacle else _SEARCHES
+        self._searches = 0 if obstacle else _MAX_SEARCH_ATTEMPTS
         self._networks = Networks(kernel)
         self._replicas: Replicas | None = None
         self._containers: Sequence[ContainerState] = ()
@@ -130,13 +130,13 @@ class FenceKeeper(Fences):
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(keep_running, "leases", self._keep_renewing)
-                nursery.start_soon(keep_running, "fences", self._keep_following)
+                nursery.start_soon(keep_running, "fences", self._reconcile_loop)
                 await self._caught_up()
                 self._is_current = True
         finally:
             with trio.CancelScope(shield=True):
                 async with self._changing:
-                    self._searches = _SEARCHES if self._networks.by_number else self._searches
+                    self._searches = _MAX_SEARCH_ATTEMPTS if self._networks.by_number else self._searches
                     self._networks.release()
 
     # -- leases
@@ -173,7 +173,7 @@ class FenceKeeper(Fences):
             log.info("replica_no_longer_fenced", task=task_id)
         for task_id in before | self._closed:
             if self._replicas is not None:
-                self._replicas.note_fence(task_id, is_closed=task_id in self._closed)
+                self._replicas.on_fence_change(task_id, is_closed=task_id in self._closed)
 
     def was_closed(self, task_id: str, since_s: float) -> bool:
         task_id, now_s = labels.replica_of(task_id), trio.current_time()
@@ -191,7 +191,7 @@ class FenceKeeper(Fences):
             merge_policies(state, group.volumes).max_loss_s - (find_sync_interval_s(state, group) - SYNC_INTERVAL_S)
             for group in self._make_plan().groups
         )
-        length_s = min(length_s, LONGEST_LEASE_S, *(loss_s - _LAG_AT_STOP_S for loss_s in losses_s))
+        length_s = min(length_s, MAX_LEASE_S, *(loss_s - _LAG_AT_STOP_S for loss_s in losses_s))
         if not self._networks.by_number or length_s <= LEASE_S:
             return
         self._is_stopping, reason = True, "the leader did not grant it in time"
@@ -207,17 +207,17 @@ class FenceKeeper(Fences):
 
     # -- the state and the containers
 
-    async def _keep_following(self) -> None:
+    async def _reconcile_loop(self) -> None:
         self._surveyed = None
         while True:
             groups, copies = self._fsm.state.volume_groups, self._fsm.state.live_copies
-            is_needed = await self._follow(self._make_plan())
+            is_needed = await self._reconcile(self._make_plan())
             # Drop an unneeded plan, or it would keep a whole cluster state in memory until a volume changes.
             self._plan = self._plan if is_needed else None
             with trio.move_on_after(RENEW_S if is_needed else float("inf")):
                 await self._fsm.wait_for_change(volume_groups=groups, live_copies=copies)
 
-    async def _follow(self, plan: FencePlan) -> bool:
+    async def _reconcile(self, plan: FencePlan) -> bool:
         """Scan the networks and report if anything has changed. Return whether this node has or needs fences."""
         if not (plan.groups or self._networks.by_number or (self._searches and plan.copies)):
             self._containers, self._surveyed = (), None
@@ -226,10 +226,10 @@ class FenceKeeper(Fences):
             return False
         for group in plan.groups:
             if self._should_fence and group.fence == "wanted" and group.unfenced:
-                note_problem("fence_not_armed", group.unfenced, subject=group.volumes[0])
+                record_problem("fence_not_armed", group.unfenced, subject=group.volumes[0])
         summary = plan.fenced, plan.released, self._list_watched(plan)
-        if summary != self._surveyed or self._searches or self._networks.failures or self._has_news(plan):
-            self._surveyed = summary if await self._survey_and_report(plan) else None
+        if summary != self._surveyed or self._searches or self._networks.failures or self._has_unreported_changes(plan):
+            self._surveyed = summary if await self._scan_and_report(plan) else None
         return True
 
     def _list_watched(self, plan: FencePlan) -> set[tuple[str, int | None]]:
@@ -241,7 +241,7 @@ class FenceKeeper(Fences):
             if labels.replica_of(task_id) in known or not plan.fenced.isdisjoint(container.writes | container.reads)
         }
 
-    def _has_news(self, plan: FencePlan) -> bool:
+    def _has_unreported_changes(self, plan: FencePlan) -> bool:
         """Return whether any group's fence state may differ from what the cluster has recorded."""
         if plan.groups and trio.current_time() >= self._check_at_s:
             return True
@@ -259,7 +259,7 @@ class FenceKeeper(Fences):
         volumes = plan.select_fenced(group.volumes)
         return self._obstacle or plan.explain_group(group) or self._networks.find_problem(volumes)
 
-    async def _survey(self) -> bool:
+    async def _scan_networks(self) -> bool:
         """Scan for networks that need fences. Return False if the engine did not respond or is not checked yet."""
         async with self._surveying:
             if self._make_plan().groups and trio.current_time() >= self._check_at_s:
@@ -305,11 +305,13 @@ class FenceKeeper(Fences):
 
     # -- reports
 
-    async def _survey_and_report(self, plan: FencePlan) -> bool:
-        """Run `_survey`, and report on the groups of `plan`. Container starts from now on also see these groups."""
+    async def _scan_and_report(self, plan: FencePlan) -> bool:
+        """Run `_scan_networks`, and report on the groups of `plan`. Container starts from now on also see these
+        groups.
+        """
         self._missed = missed = set[str]().union(*self._unfenced_starts.values())
         try:
-            is_listed = await self._survey()
+            is_listed = await self._scan_networks()
             if any(each.needed != each.enforced or each.lease_s is None for each in self._networks.by_number.values()):
                 await self._renew()
             ids = {group.id for group in plan.groups}
@@ -328,7 +330,7 @@ class FenceKeeper(Fences):
         now_s, problem = trio.current_time(), self._find_problem(plan, group)
         is_news = not self._is_reported(group, problem)
         if problem and is_news:
-            if self._obstacle or now_s - self._problems_since_s.setdefault(group.id, now_s) >= _LASTING_S:
+            if self._obstacle or now_s - self._problems_since_s.setdefault(group.id, now_s) >= _REPORT_AFTER_S:
                 log.warning("fence_not_armed", volumes=group.volumes, reason=problem)
                 report = ReportFence(group=group.id, epoch=group.epoch, problem=problem)
                 if (await try_command(self._proposer, report)).is_accepted:
@@ -357,9 +359,9 @@ class FenceKeeper(Fences):
     @asynccontextmanager
     async def starting(self, task_id: str, engine_id: str, spec: AppSpec) -> AsyncIterator[None]:
         replica, volumes = labels.replica_of(task_id), frozenset(mount.name for mount in spec.all_volumes)
-        if labels.name_beside(task_id) != HOLDER:
+        if labels.side_container_name(task_id) != NETWORK_HOLDER:
             await self._announce_server(replica)
-        if labels.name_beside(task_id) == HOLDER and replica in map(labels.replica_of, self._starts):
+        if labels.side_container_name(task_id) == NETWORK_HOLDER and replica in map(labels.replica_of, self._starts):
             raise NetworkNotReady("waits for a container that is still in the previous network")
         if not volumes:
             yield
@@ -401,7 +403,7 @@ class FenceKeeper(Fences):
             holder = (await self._engine.inspect(engine_id)).network_of
             if holder is None:
                 raise NetworkNotReady("waits for a network with a fence")
-            await self._survey()
+            await self._scan_networks()
             await self._renew()
             needed = self._make_plan().select_fenced(volumes)
             network = next((each for each in self._networks.by_number.values() if holder in each.engine_ids), None)

@@ -16,7 +16,7 @@ from runtime.network.netlink_dump import dump_through
 from runtime.network.nft import netlink
 from runtime.network.nft.errors import NftError
 from runtime.volumes.fence import rules
-from runtime.volumes.fence.interface import Enforced, FenceError, Timer
+from runtime.volumes.fence.interface import EnforcedFence, FenceError, Timer
 
 _THREAD = Path("/proc/thread-self")
 _NUMBERS = 2**32
@@ -33,24 +33,24 @@ class NftFence:
         # Start at a random number, so that a new timer is not mistaken for an earlier daemon's last timer.
         self._number = secrets.randbelow(_NUMBERS)
 
-    def read(self) -> Enforced:
-        with _translated():
+    def read(self) -> EnforcedFence:
+        with _translate_errors():
             ends_at_s = rules.decode_end(dump_through(self._kernel, *rules.GET_RULES))
-            return Enforced(self._read_volumes(), max(0.0, ends_at_s - time.time()))
+            return EnforcedFence(self._read_volumes(), max(0.0, ends_at_s - time.time()))
 
     def start_timer(self, length_s: float) -> Timer:
         self._number = (self._number + 1) % _NUMBERS
         timer = Timer(self._number, time.time() + length_s)
-        with _translated():
+        with _translate_errors():
             netlink.send_change(self._kernel, rules.encode_timer(timer, length_s))
         return timer
 
     def enforce(self, volumes: frozenset[str], timer: Timer | None) -> None:
-        with _translated():
+        with _translate_errors():
             netlink.send_change(self._kernel, rules.encode_fence(volumes, timer, self._read_volumes()))
 
     def lift(self) -> None:
-        with _translated():
+        with _translate_errors():
             netlink.send_change(self._kernel, rules.encode_removal())
 
     def release(self) -> None:
@@ -64,7 +64,7 @@ class LinuxKernel:
     """The Linux implementation of `Kernel`."""
 
     def check(self) -> None:
-        with _translated(), closing(in_new_network(netlink.open_socket)) as kernel:
+        with _translate_errors(), closing(in_new_network(netlink.open_socket)) as kernel:
             fence = NftFence(kernel)
             fence.enforce(frozenset({"check"}), fence.start_timer(1.0))
 
@@ -72,7 +72,7 @@ class LinuxKernel:
         process = Path(f"/proc/{container.pid}")
         unseen = FenceError(f"the daemon does not see the process of {container.name}")
         try:
-            with _translated(FileNotFoundError, ProcessLookupError):
+            with _translate_errors(FileNotFoundError, ProcessLookupError):
                 network = _identify_network(process)
                 parent = (process / "stat").read_bytes().rpartition(b")")[2].split()[1].decode()
                 # The PID may belong to another machine or PID namespace, or may have been reused.
@@ -91,7 +91,7 @@ class LinuxKernel:
             return netlink.open_socket()
 
         assert container.pid is not None
-        with _translated():
+        with _translate_errors():
             return NftFence(in_network_of(container.pid, open_socket))
 
 
@@ -100,7 +100,7 @@ def _identify_network(process: Path) -> int:
 
 
 @contextmanager
-def _translated(*unchanged: type[OSError]) -> Iterator[None]:
+def _translate_errors(*unchanged: type[OSError]) -> Iterator[None]:
     try:
         yield
     except unchanged:

@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.copy_record import is_pooled
-from consensus.model.task import HOLDER
+from consensus.model.task import NETWORK_HOLDER
 from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.volumes.fence.interface import Fence, FenceError, Kernel, Timer
@@ -207,5 +207,5 @@ class Networks:
 
 
 def _may_have_fence(members: Iterable[ContainerState], mounted: Iterable[str]) -> bool:
-    names = (labels.name_beside(each.labels[labels.TASK]) for each in members)
-    return HOLDER in names or any(map(is_pooled, mounted))
+    names = (labels.side_container_name(each.labels[labels.TASK]) for each in members)
+    return NETWORK_HOLDER in names or any(map(is_pooled, mounted))

@@ -27,7 +27,7 @@ from runtime.volumes.mirrors.services import (
 )
 from runtime.volumes.results import VolumeBusy
 
-_LENGTH_S = LEASE_S * CLOCK_RATIO
+_PROMISE_LENGTH_S = LEASE_S * CLOCK_RATIO
 
 
 class Promises:
@@ -50,7 +50,7 @@ class Promises:
         self._prepare_rounds = prepare
         self._is_current = False
         # The previous daemon may have made a promise just before it stopped.
-        self._inherited_until_s = trio.current_time() + _LENGTH_S
+        self._inherited_until_s = trio.current_time() + _PROMISE_LENGTH_S
         self._until_s: dict[str, float] = {}
         """When each promise expires, by volume key. A volume keeps its key when its group is re-created."""
         nodes.serve(PROMISE, self._promise)
@@ -79,11 +79,11 @@ class Promises:
         for group_id, epoch in request.epochs.items():
             group = state.volume_groups.get(group_id)
             if group is not None and (group.writer, group.epoch) == (request.node_id, epoch) and not group.failover:
-                self._until_s |= dict.fromkeys(group.keys.values(), now_s + _LENGTH_S)
+                self._until_s |= dict.fromkeys(group.keys.values(), now_s + _PROMISE_LENGTH_S)
                 promised.append(group_id)
         return promised
 
-    def _measure_rest_s(self, key: str) -> float:
+    def _remaining_s(self, key: str) -> float:
         return self._until_s.get(key, self._inherited_until_s) - trio.current_time()
 
     async def _report(self, keys: list[str]) -> dict[str, MirrorStatus]:
@@ -92,7 +92,7 @@ class Promises:
             return rounds
         failing = {key for group in state.volume_groups.values() if group.failover for key in group.keys.values()}
         return {
-            key: replace(status, promised_s=self._measure_rest_s(key) if key in failing else _LENGTH_S)
+            key: replace(status, promised_s=self._remaining_s(key) if key in failing else _PROMISE_LENGTH_S)
             for key, status in rounds.items()
         }
 
@@ -102,6 +102,6 @@ class Promises:
             group = state.volume_groups.get(request.group)
             if group is None or group.failover is None or group.failover.id != request.failover:
                 raise VolumeBusy(f"node {self._node_id} does not know of this failover")
-            if max(map(self._measure_rest_s, group.keys.values()), default=-math.inf) > 0:
+            if max(map(self._remaining_s, group.keys.values()), default=-math.inf) > 0:
                 raise VolumeBusy(f"node {group.writer} may still hold a lease from node {self._node_id}")
         return await self._prepare_rounds(request)

@@ -85,13 +85,13 @@ def encode_removal() -> bytes:
 
 def decode_volumes(chains: Iterable[bytes]) -> frozenset[str]:
     """Return the fence's volumes from the responses to `GET_CHAINS`."""
-    names = (chain[3].rstrip(b"\0").decode(errors="replace") for chain in _decode_own(chains))
+    names = (chain[3].rstrip(b"\0").decode(errors="replace") for chain in _decode_fence_objects(chains))
     return frozenset(name.removeprefix(_VOLUME) for name in names if name.startswith(_VOLUME))
 
 
 def decode_end(rules: Iterable[bytes]) -> float:
     """Return the lease's expiry in Unix seconds from the responses to `GET_RULES`, or 0 if there is no lease."""
-    for rule in _decode_own(rules):
+    for rule in _decode_fence_objects(rules):
         for _, encoded in attributes(rule.get(4, b"")):
             expression = _decode(encoded)
             if expression[1] == b"cmp\0" and len(value := _decode(_decode(expression[2])[3])[1]) == _TIME.size:
@@ -99,7 +99,7 @@ def decode_end(rules: Iterable[bytes]) -> float:
     return 0.0
 
 
-def _decode_own(answers: Iterable[bytes]) -> Iterator[dict[int, bytes]]:
+def _decode_fence_objects(answers: Iterable[bytes]) -> Iterator[dict[int, bytes]]:
     decoded = (_decode(answer[_FAMILY_HEADER_BYTES:]) for answer in answers)
     return (each for each in decoded if each.get(1) == TABLE.encode() + b"\0")
 

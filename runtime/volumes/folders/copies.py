@@ -26,7 +26,7 @@ from runtime.volumes.results import VolumeBusy, VolumeError
 
 log = structlog.get_logger()
 
-SPARED_S = 300.0
+GRACE_PERIOD_S = 300.0
 """How long a copy is kept for the container that requested it. If it were missing, the engine would create an empty
 volume.
 """
@@ -75,9 +75,9 @@ class FolderCopies:
             self._asked = trio.Event()
             if not await self.remove_unused():
                 await self._asked.wait()
-            await trio.sleep(SPARED_S)
+            await trio.sleep(GRACE_PERIOD_S)
 
-    async def remove_unused(self, spared_s: float = SPARED_S) -> bool:
+    async def remove_unused(self, spared_s: float = GRACE_PERIOD_S) -> bool:
         """Remove the copies that no container uses, and return whether any copies may remain."""
         try:
             found = await self._engine.list_volumes(self._labels)

@@ -24,17 +24,17 @@ from runtime.registry.blobs import DiskTooFull
 from runtime.registry.collection import is_orphaned
 from runtime.registry.content import Content, ImageRefused, NotStoredTwice
 from runtime.registry.digests import BlobError
-from runtime.registry.manifests import OCI_MANIFEST, parsed
+from runtime.registry.manifests import OCI_MANIFEST, parse_manifest
 from runtime.registry.reading import BlobUnavailable
 from runtime.trees import remove_tree
-from runtime.volumes.archive import PIECE_BYTES, read_archive, write_archive
+from runtime.volumes.archive import CHUNK_BYTES, read_archive, write_archive
 from runtime.volumes.directories import replace_contents
 from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.folder_sync import compare_with_base, sync_folder
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere, VolumeStorageFull
 from runtime.volumes.sync_base import locate_base
-from runtime.volumes.thread_streams import ThreadReader, in_turn
+from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 _CONFIG = "application/vnd.oci.empty.v1+json"
 _ARCHIVE = "application/vnd.oci.image.layer.v1.tar+zstd"
@@ -101,7 +101,7 @@ class FolderStore:
         self, volume: Volume, version: ImageVersion, kind: str
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         manifest = await self._content.manifest(volume.namespace, version.digest)
-        layers = () if manifest is None else parsed(manifest).layers
+        layers = () if manifest is None else parse_manifest(manifest).layers
         if (digest := next((layer.digest for layer in layers if layer.media_type == kind), None)) is None:
             raise VolumeNotHere(f"image {volume.image} has no files of a volume: remove it, and deploy again")
         async with self._content.open_from(digest, 0, version.holders) as blob:
@@ -138,7 +138,7 @@ class FolderStore:
             with path.open("rb") as file:
                 digest = f"sha256:{(await trio.to_thread.run_sync(hashlib.file_digest, file, 'sha256')).hexdigest()}"
                 file.seek(0)
-                await blob.write(in_turn(iter(partial(file.read, 4 * PIECE_BYTES), b"")))
+                await blob.write(iterate_in_thread(iter(partial(file.read, 4 * CHUNK_BYTES), b"")))
             await self._content.commit(volume.namespace, blob, digest)
         finally:
             await blob.discard()

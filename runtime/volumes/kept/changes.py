@@ -18,7 +18,7 @@ from runtime.volumes.attributes import attributes
 from runtime.volumes.kept.extents import share_all_blocks
 
 ChangeKind = Literal["missing", "modified", "deleted"]
-_PIECE_BYTES = 1 << 20
+_CHUNK_BYTES = 1 << 20
 _DATABASE_MARKS = frozenset({"PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger", "CURRENT", "write.lock"})
 """Files that identify the data directories of PostgreSQL, MySQL, MariaDB, MongoDB, LevelDB, RocksDB and Lucene."""
 _STATE_SUFFIXES = ("-wal", "-shm", "-journal", ".wal", ".aof", ".rdb", ".lock", ".pid")
@@ -56,7 +56,7 @@ def list_changes(
         folder, in_kept, in_base, in_database = waiting.pop()
         if folder in skipped:
             continue
-        news, olds = _read(kept / folder) if in_kept else {}, _read(base / folder) if in_base else {}
+        news, olds = _list_entries(kept / folder) if in_kept else {}, _list_entries(base / folder) if in_base else {}
         in_database |= not _DATABASE_MARKS.isdisjoint(news)
         for name in news.keys() | olds.keys():
             checkpoint()
@@ -70,14 +70,14 @@ def list_changes(
                 is_listed = not _are_equal(file, base / path, checkpoint)
             else:
                 # List a directory only if it is empty. Otherwise its files represent it.
-                is_listed = not ((is_folder or was_folder) and _read(file))
+                is_listed = not ((is_folder or was_folder) and _list_entries(file))
             if is_listed:
                 status, is_internal = file.lstat(), in_database or name.endswith(_STATE_SUFFIXES)
                 size = status.st_size if stat.S_ISREG(status.st_mode) else 0
                 yield Change(os.fsencode(path), kind, size, status.st_mtime, is_internal)
 
 
-def _read(folder: Path) -> dict[str, bool]:
+def _list_entries(folder: Path) -> dict[str, bool]:
     """Map each entry's name to whether it is a directory. Sockets, pipes and devices hold no data and are omitted."""
     with os.scandir(folder) as entries:
         wanted = (each for each in entries if each.is_symlink() or each.is_file() or each.is_dir())
@@ -97,8 +97,8 @@ def _are_equal(one: Path, other: Path, checkpoint: Callable[[], None]) -> bool:
     with one.open("rb") as first, other.open("rb") as second:
         if share_all_blocks(first.fileno(), second.fileno()):
             return True
-        while piece := first.read(_PIECE_BYTES):
+        while piece := first.read(_CHUNK_BYTES):
             checkpoint()
-            if piece != second.read(_PIECE_BYTES):
+            if piece != second.read(_CHUNK_BYTES):
                 return False
     return True

@@ -10,7 +10,7 @@ import struct
 
 _FIEMAP, _SYNC = 0xC020660B, 1
 _HEADER, _EXTENT = struct.Struct("=QQIII4x"), struct.Struct("=QQQ16xI12x")
-_PER_CALL = 17
+_EXTENTS_PER_CALL = 17
 """Extents per ioctl call. With more than 1024 bytes of arguments, `fcntl.ioctl` would hold the GIL."""
 _LAST, _UNWRITTEN, _SHARED = 0x1, 0x800, 0x2000
 
@@ -36,7 +36,9 @@ def share_all_blocks(one: int, other: int) -> bool:
 
 def _map_extents(descriptor: int, start: int) -> list[tuple[int, ...]]:
     """Return the offset, disk address, length and flags of the extents from offset `start` on."""
-    buffer = bytearray(_HEADER.pack(start, 2**63 - 1 - start, _SYNC, 0, _PER_CALL) + bytes(_PER_CALL * _EXTENT.size))
+    buffer = bytearray(
+        _HEADER.pack(start, 2**63 - 1 - start, _SYNC, 0, _EXTENTS_PER_CALL) + bytes(_EXTENTS_PER_CALL * _EXTENT.size)
+    )
     fcntl.ioctl(descriptor, _FIEMAP, buffer)
     count = _HEADER.unpack_from(buffer)[3]
     return list(_EXTENT.iter_unpack(buffer[_HEADER.size : _HEADER.size + count * _EXTENT.size]))

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from runtime.volumes.attributes import attributes
-from runtime.volumes.browsing import enter, open_regular
+from runtime.volumes.browsing import open_directory, open_regular
 from runtime.volumes.results import PathMissing, PathRefused
 
 
@@ -26,7 +26,7 @@ def list_digests(root: Path, paths: Iterable[bytes]) -> list[str]:
 def _digest(root: Path, path: str) -> str:
     *parents, name = path.split("/")
     try:
-        with enter(root, parents) as folder:
+        with open_directory(root, parents) as folder:
             mode = os.lstat(name, dir_fd=folder).st_mode
             if stat.S_ISDIR(mode):
                 return "directory"
@@ -46,7 +46,7 @@ def add_missing(source: Path, root: Path) -> None:
     while waiting:
         parents = waiting.pop()
         # Skip a directory that the app has replaced with a file or a link. `list_digests` later shows what was skipped.
-        with suppress(PathMissing, PathRefused), enter(root, parents) as folder:
+        with suppress(PathMissing, PathRefused), open_directory(root, parents) as folder:
             for path in source.joinpath(*parents).iterdir():
                 with suppress(FileExistsError):
                     _create(path, folder)

@@ -26,8 +26,8 @@ from consensus import durable
 from consensus.commands import ReportComparisons
 from consensus.model.copy_record import Comparison, FailoverBase, KeptCopy
 from consensus.model.namespace import short
-from consensus.queries.copy_records import is_away
-from consensus.replica.attempts import insist, try_command
+from consensus.queries.copy_records import is_lost_or_removed
+from consensus.replica.attempts import retry_until_committed, try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.engine.base import Engine
@@ -36,7 +36,7 @@ from runtime.peers.nodes import Nodes, Service
 from runtime.peers.pieces import Download, declare_upload
 from runtime.supervision.workers import Workers
 from runtime.volumes.archive import read_archive
-from runtime.volumes.browsing import MOST_ENTRIES
+from runtime.volumes.browsing import MAX_ENTRIES
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.gateway import LIST_KEPT, PACK_KEPT, RECOVER_KEPT, VOLUME_ERRORS, KeptChanges, KeptSelection
@@ -51,11 +51,11 @@ from runtime.volumes.uses import ALIVE
 
 log = structlog.get_logger()
 
-MOST_CHANGES = 100_000
+MAX_CHANGES = 100_000
 """Limits the memory that a list of changes uses. Beyond this, only the whole copy can be downloaded."""
-STOP_PATIENCE_S = 600.0
+STOP_TIMEOUT_S = 600.0
 _POLL_S = 1.0
-_PER_CALL = 200
+_PATHS_PER_CALL = 200
 _DIGESTS = Service("volume.digests", tuple[str, list[bytes]], list[str], 300.0, VOLUME_ERRORS)
 _ADD_MISSING = declare_upload("volume.add_missing", str, type(None), VOLUME_ERRORS, ArchiveRefused)
 
@@ -126,7 +126,7 @@ class KeptFiles:
             except (OSError, PoolUnavailable, VolumeError) as error:
                 log.warning("kept_copy_not_compared", copy=copy.id, reason=str(error))
                 results[copy.id] = Comparison(problem=getattr(error, "strerror", None) or str(error))
-        await insist(self._proposer, ReportComparisons(self._nodes.node_id, results))
+        await retry_until_committed(self._proposer, ReportComparisons(self._nodes.node_id, results))
 
     async def _compare(self, copy: KeptCopy) -> Comparison:
         assert copy.base is not None
@@ -137,9 +137,9 @@ class KeptFiles:
             raise VolumeNotHere("its node no longer has the snapshot that was promoted")
         found = list_changes(self._locate(copy), base, skipped, trio.from_thread.check_cancelled)
         async with self._comparing:
-            changes = await trio.to_thread.run_sync(lambda: sorted(islice(found, MOST_CHANGES + 1), key=_rank))
-        if len(changes) > MOST_CHANGES:
-            raise VolumeError(f"more than {MOST_CHANGES} files differ")
+            changes = await trio.to_thread.run_sync(lambda: sorted(islice(found, MAX_CHANGES + 1), key=_rank))
+        if len(changes) > MAX_CHANGES:
+            raise VolumeError(f"more than {MAX_CHANGES} files differ")
         is_identical = not changes and not skipped
         try:
             changes = await self._check_against_volume(copy, changes)
@@ -151,7 +151,7 @@ class KeptFiles:
     async def _wait_until_unused(self, copy: KeptCopy) -> None:
         """Wait until no container writes to the copy. A partitioned node's containers still run when it rejoins."""
         problem = "a container still writes to it"
-        with trio.move_on_after(STOP_PATIENCE_S):
+        with trio.move_on_after(STOP_TIMEOUT_S):
             while True:
                 try:
                     containers = await self._engine.list({})
@@ -166,8 +166,8 @@ class KeptFiles:
         """Drop the "missing" files that the live volume now has, or mark them as modified if their contents differ."""
         missing = [each for each in changes if each.kind == "missing"]
         left = [each for each in changes if each.kind != "missing"]
-        for start in range(0, len(missing), _PER_CALL):
-            part = missing[start : start + _PER_CALL]
+        for start in range(0, len(missing), _PATHS_PER_CALL):
+            part = missing[start : start + _PATHS_PER_CALL]
             request = copy.volume, [each.path for each in part]
             digests = await self._nodes.call(self._find_writer(copy), _DIGESTS, request)
             for change, live in zip(part, digests, strict=True):
@@ -204,7 +204,7 @@ class KeptFiles:
         volume = self._fsm.state.volumes.get(copy.volume)
         if volume is None or volume.namespace != copy.namespace or volume.snapshot or volume.node_id is None:
             raise VolumeBusy(f"volume {short(copy.volume)} was deleted or reset since the failover")
-        if is_away(self._fsm.state, volume.node_id):
+        if is_lost_or_removed(self._fsm.state, volume.node_id):
             raise VolumeBusy(f"volume {short(copy.volume)} is on node {volume.node_id}, which is down")
         return volume.node_id
 
@@ -213,7 +213,7 @@ class KeptFiles:
     async def _list(self, request: KeptSelection) -> KeptChanges:
         _, changes = await self._load(request.copy_id)
         changes = await trio.to_thread.run_sync(_select, changes, request.paths)
-        return KeptChanges(changes[:MOST_ENTRIES], len(changes))
+        return KeptChanges(changes[:MAX_ENTRIES], len(changes))
 
     @asynccontextmanager
     async def _pack_selection(self, request: KeptSelection) -> AsyncIterator[AsyncIterator[bytes]]:

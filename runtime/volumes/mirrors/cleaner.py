@@ -18,13 +18,13 @@ from consensus.model.volume_group import mirror_id
 from consensus.replica.attempts import try_command, try_commands
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
-from runtime.supervision.containment import contained
+from runtime.supervision.containment import catch_and_report
 from runtime.volumes.mirrors.promotion import Promoter
 from runtime.volumes.mirrors.store import HeldRound, MirrorStore
 
 log = structlog.get_logger()
 
-_PER_REPORT = 200
+_MAX_KEYS_PER_REPORT = 200
 
 
 def list_used_keys(state: State, node_id: str) -> set[str]:
@@ -33,7 +33,7 @@ def list_used_keys(state: State, node_id: str) -> set[str]:
     return {key for group in groups for key in group.keys.values()}
 
 
-def list_ordered_keys(state: State, node_id: str) -> set[str]:
+def list_discarded_keys(state: State, node_id: str) -> set[str]:
     """Return the keys of the volumes whose snapshots the cluster has asked the node to remove."""
     return {order.key for order in state.mirror_discards.values() if order.node_id == node_id}
 
@@ -55,19 +55,21 @@ class MirrorCleaner:
 
     async def clean(self) -> bool:
         """Run one cleanup pass, and return whether nothing is left to do. Raises OSError or PoolUnavailable."""
-        ordered = list_ordered_keys(self._state(), self._node_id)
+        ordered = list_discarded_keys(self._state(), self._node_id)
         found: list[str] = []
         if self._store.pool.exists:
             await self._store.open()
             found = await self._store.list_keys()
         left = set(found) - list_used_keys(self._state(), self._node_id)
         for key in sorted(left):
-            with contained(f"copy {key}"):
+            with catch_and_report(f"copy {key}"):
                 async with self._store.hold([key]):
                     if await self._remove(key):
                         left.remove(key)
         done = sorted(ordered - left - list_used_keys(self._state(), self._node_id))
-        parts = (tuple(done[start : start + _PER_REPORT]) for start in range(0, len(done), _PER_REPORT))
+        parts = (
+            tuple(done[start : start + _MAX_KEYS_PER_REPORT]) for start in range(0, len(done), _MAX_KEYS_PER_REPORT)
+        )
         if not await try_commands(self._proposer, (ForgetMirrors(self._node_id, keys) for keys in parts)):
             return False
         return not left

@@ -15,7 +15,7 @@ import trio
 
 from runtime.engine.base import ContainerState
 
-LONGEST_S = 2.0
+MAX_FREEZE_S = 2.0
 _CGROUPS = Path("/sys/fs/cgroup")
 _SCRIPT = """
 trap '' HUP INT TERM PIPE
@@ -27,16 +27,16 @@ for file; do case $file in *.state) echo THAWED ;; *) echo 0 ;; esac >"$file"; d
 """
 
 
-def find_switches(containers: Sequence[ContainerState], engine_names: Collection[str]) -> list[Path]:
+def find_freezer_files(containers: Sequence[ContainerState], engine_names: Collection[str]) -> list[Path]:
     """Return the cgroup freezer files of the running containers that write to the volumes. The call blocks.
 
     Containers without their own cgroup, such as those of the process engine, are omitted.
     """
     writing = (each for each in containers if each.status == "running" and not each.writes.isdisjoint(engine_names))
-    return [switch for container in writing if (switch := _find_switch(container)) is not None]
+    return [switch for container in writing if (switch := _find_freezer_file(container)) is not None]
 
 
-def _find_switch(container: ContainerState) -> Path | None:
+def _find_freezer_file(container: ContainerState) -> Path | None:
     try:
         lines = Path(f"/proc/{container.pid}/cgroup").read_text().splitlines()
     except (FileNotFoundError, ProcessLookupError):
@@ -56,7 +56,7 @@ def _find_switch(container: ContainerState) -> Path | None:
 
 
 @asynccontextmanager
-async def freeze(switches: Sequence[Path], longest_s: float = LONGEST_S) -> AsyncIterator[None]:
+async def freeze(switches: Sequence[Path], longest_s: float = MAX_FREEZE_S) -> AsyncIterator[None]:
     """Freeze the cgroups for the duration of the block, but for at most `longest_s` seconds. Raises OSError."""
     if not switches:
         yield

@@ -38,15 +38,15 @@ from runtime.waiting import wait_first
 
 log = structlog.get_logger()
 
-QUICK_S = 1.0
+SHORT_ROUND_S = 1.0
 """The apps are stopped once a round takes no longer than this, since the final round will then be about as short."""
-MOST_ROUNDS = 8
+MAX_ROUNDS = 8
 """The apps are stopped after this many rounds at most. If they write as fast as the link sends, rounds never get
 short.
 """
-COPYING_PATIENCE_S = 120.0
+COPYING_TIMEOUT_S = 120.0
 """How long failures may persist, while the apps are running, before the move is abandoned."""
-STOPPING_PATIENCE_S = 15.0
+STOPPING_TIMEOUT_S = 15.0
 """How long failures may persist, while the apps are stopped, before the move is abandoned."""
 _RETRY_S = 0.25
 
@@ -114,8 +114,8 @@ class HandoverSteps:
         stop = StopForHandover(self._group.id, self._group.epoch, self._handover.since_s)
         reported = ""
         while not self._is_stopping():
-            for _ in range(MOST_ROUNDS):
-                if (await self._deliver(COPYING_PATIENCE_S)).duration_s <= QUICK_S:
+            for _ in range(MAX_ROUNDS):
+                if (await self._deliver(COPYING_TIMEOUT_S)).duration_s <= SHORT_ROUND_S:
                     break
             # An update may have changed the images during a long initial copy.
             await self._pull_images()
@@ -131,7 +131,7 @@ class HandoverSteps:
             return
         # The reply to the first round requests the rebuild, and the second round delivers it.
         for _ in range(2):
-            await self._deliver(COPYING_PATIENCE_S)
+            await self._deliver(COPYING_TIMEOUT_S)
         if damaged := await self._list_damaged():
             raise _GivenUp(self._describe_damage(damaged))
 
@@ -151,7 +151,7 @@ class HandoverSteps:
         )
 
     async def _wait_until_stoppable(self) -> None:
-        await trio.sleep(QUICK_S)
+        await trio.sleep(SHORT_ROUND_S)
         while self._must_wait():
             await self._fsm.watch.wait_past(self._fsm.watch.index)
 
@@ -162,8 +162,8 @@ class HandoverSteps:
         return has_run or bool(find_initializing_user(state, group) or find_move_conflict(state, group))
 
     async def _pull_images(self) -> None:
-        give_up_s = trio.current_time() + COPYING_PATIENCE_S
-        pauses = Backoff(first_s=_RETRY_S, last_s=COPYING_PATIENCE_S / 4)
+        give_up_s = trio.current_time() + COPYING_TIMEOUT_S
+        pauses = Backoff(first_s=_RETRY_S, last_s=COPYING_TIMEOUT_S / 4)
         while True:
             try:
                 return await self._nodes.call(self._handover.to, PULL_IMAGES, self._group.id)
@@ -202,7 +202,7 @@ class HandoverSteps:
             await self._fsm.watch.wait_past(self._fsm.watch.index)
 
     async def _finish(self) -> None:
-        give_up_s = trio.current_time() + STOPPING_PATIENCE_S
+        give_up_s = trio.current_time() + STOPPING_TIMEOUT_S
         while True:
             try:
                 with self._lock_volumes():
@@ -239,15 +239,15 @@ class HandoverSteps:
         if damaged := [name for name in group.volumes if is_damaged(self._fsm.state, [name], self._handover.to)]:
             return self._describe_damage(damaged)
         for name in group.volumes:
-            await self._uses.refuse_users(name)
+            await self._uses.require_unused(name)
             # Record this before the round, so that a write that starts during the round keeps this copy from being
             # removed.
-            self._uses.note_sent(name, self._engine_names[name])
+            self._uses.record_sent(name, self._engine_names[name])
         # Sync first: a snapshot may miss a page that was modified again while the kernel was writing it back.
         await self._store.sync(trio.current_time())
         since = read_stamp()
-        last = await self._deliver(STOPPING_PATIENCE_S)
-        is_still = (await self._deliver(STOPPING_PATIENCE_S)).round == last.round
+        last = await self._deliver(STOPPING_TIMEOUT_S)
+        is_still = (await self._deliver(STOPPING_TIMEOUT_S)).round == last.round
         if not (is_still and await self._rounds.record_own(last.round, group.keys, group.epoch, since)):
             return f"a program on node {group.writer} still writes to the volumes, although their apps are stopped"
         request = PrepareRequest(

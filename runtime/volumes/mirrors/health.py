@@ -27,7 +27,7 @@ from consensus.queries.copy_records import find_live_copy
 from consensus.queries.damage import explain_delayed_rebuild
 from consensus.queries.volume_groups import find_group
 from consensus.store.state import State
-from runtime.supervision.problems import end_problem, note_problem
+from runtime.supervision.problems import end_problem, record_problem
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.pool import damage, scrub
 from runtime.volumes.pool.damage import Damage
@@ -42,7 +42,7 @@ FIRST_SCRUB_S = 900.0
 VERIFY_S = 5.0
 """Time limit for verifying a replica before a planned move. It covers most volumes, and barely delays a drain."""
 _SCRUB_RETRY_S = 3600.0
-_REST_FACTOR = 9
+_PAUSE_FACTOR = 9
 """Pause between checks, as a multiple of their duration. An app that keeps reading a damaged file keeps causing errors;
 this limits the resulting inspections to a tenth of the time.
 """
@@ -50,7 +50,7 @@ _FIRST_RETRY_S, _MAX_RETRY_S = 60.0, 6 * 3600.0
 _MAX_PATH_LENGTH = 200
 
 
-class _Record(Struct, kw_only=True):
+class _PoolHealthRecord(Struct, kw_only=True):
     """The stored health record of the pool.
 
     Attributes:
@@ -90,7 +90,7 @@ class PoolHealth:
         self._store = store
         self._pool = store.pool
         self._caught_up = caught_up
-        self._record = _Record()
+        self._record = _PoolHealthRecord()
         self._stored: bytes | None = None
         """The content of the health file; None until it has been read."""
         self._has_scrub_errors = False
@@ -129,8 +129,10 @@ class PoolHealth:
                     pass  # The pool reports this.
                 except OSError as error:
                     log.warning("pool_not_checked", reason=str(error))
-                    note_problem("pool_not_checked", str(error), again_s=_REST_FACTOR * (trio.current_time() - began_s))
-                await trio.sleep(max(POLL_S, _REST_FACTOR * (trio.current_time() - began_s)))
+                    record_problem(
+                        "pool_not_checked", str(error), again_s=_PAUSE_FACTOR * (trio.current_time() - began_s)
+                    )
+                await trio.sleep(max(POLL_S, _PAUSE_FACTOR * (trio.current_time() - began_s)))
 
     async def check(self) -> None:
         """Inspect anything that may have been damaged or repaired since the last call.
@@ -206,7 +208,7 @@ class PoolHealth:
             for name in volumes:
                 problem = str(error) if isinstance(error, OSError) else "the transfer was interrupted"
                 self._retries[name] = _plan_retry(self._retries.get(name), problem)
-                self._pool.note_change()
+                self._pool.mark_changed()
             raise
         for name in volumes:
             log.info("replica_rebuilt", volume=name)
@@ -248,7 +250,7 @@ class PoolHealth:
                 except (OSError, PoolUnavailable) as error:
                     log.warning("pool_not_scrubbed", reason=str(error))
                     retry_at_s = trio.current_time() + _SCRUB_RETRY_S
-                    note_problem("pool_not_scrubbed", str(error), again_s=_SCRUB_RETRY_S)
+                    record_problem("pool_not_scrubbed", str(error), again_s=_SCRUB_RETRY_S)
                 else:
                     end_problem("pool_not_scrubbed")
 
@@ -315,7 +317,7 @@ class PoolHealth:
             if before is None:
                 log.warning("volume_damaged", volume=name, files=found.count)
         if found != before:
-            self._pool.note_change()
+            self._pool.mark_changed()
 
     async def _open(self) -> None:
         await self._store.open()
@@ -324,24 +326,24 @@ class PoolHealth:
             if self._stored is None:
                 self._record, self._stored = record, msgspec.json.encode(record)
                 self._had_damage = bool(record.volumes)
-                self._pool.note_change()
+                self._pool.mark_changed()
 
     async def _save(self) -> None:
         if (content := msgspec.json.encode(self._record)) != self._stored:
-            self._pool.note_change()
+            self._pool.mark_changed()
             await self._store.run_blocking(durable.write, self._pool.root / ".health", content)
             self._stored = content
 
 
-def _read_record(path: Path) -> _Record:
+def _read_record(path: Path) -> _PoolHealthRecord:
     """Load the health record, or return an empty one if it is unreadable.
 
     With an empty record, all errors count as new, so the next inspection finds the damage again.
     """
     try:
-        return msgspec.json.decode(path.read_bytes(), type=_Record)
+        return msgspec.json.decode(path.read_bytes(), type=_PoolHealthRecord)
     except (OSError, msgspec.DecodeError):
-        return _Record()
+        return _PoolHealthRecord()
 
 
 def _format_path(path: bytes) -> str:

@@ -12,7 +12,7 @@ from consensus.queries.volume_groups import list_group_tasks
 from consensus.store.state import State
 from runtime.engine.errors import EngineError
 from runtime.peers.nodes import NOTHING, Service
-from runtime.supervision.problems import end_problem, note_problem
+from runtime.supervision.problems import end_problem, record_problem
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, list_requests
 from runtime.volumes.gateway import VOLUME_ERRORS
 from runtime.volumes.results import VolumeError
@@ -21,8 +21,8 @@ log = structlog.get_logger()
 
 PULL_IMAGES = Service("volume.pull_images", str, NOTHING, 3600.0, VOLUME_ERRORS)
 """Peer service that takes a volume group's ID, and returns once the node has the images of the group's tasks."""
-_LOOK_S = 10.0
-_AGAIN_S = 300.0
+_POLL_S = 10.0
+_REPULL_INTERVAL_S = 300.0
 """Interval between pulls of the same image. A user may delete the image, and a failed registry may recover."""
 
 
@@ -51,20 +51,22 @@ class MirrorImages:
         """Keep pulling the images of all groups that this node mirrors, until cancelled."""
         due_s: dict[ImageRequest, float] = {}
         while True:
-            wanted = await trio.to_thread.run_sync(self._list_wanted, self._state())
+            wanted = await trio.to_thread.run_sync(self._list_desired, self._state())
             due_s = {request: due_s.get(request, trio.current_time()) for request in wanted}
             for request in [request for request in wanted if due_s[request] <= trio.current_time()]:
                 try:
                     await self._pull(request)
                 except VolumeError as error:
                     log.warning("image_not_pulled_ahead", reason=str(error))
-                    note_problem("image_not_pulled_ahead", str(error), subject=request.image, again_s=_AGAIN_S)
+                    record_problem(
+                        "image_not_pulled_ahead", str(error), subject=request.image, again_s=_REPULL_INTERVAL_S
+                    )
                 else:
                     end_problem("image_not_pulled_ahead", subject=request.image)
-                due_s[request] = trio.current_time() + _AGAIN_S
-            await trio.sleep(_LOOK_S)
+                due_s[request] = trio.current_time() + _REPULL_INTERVAL_S
+            await trio.sleep(_POLL_S)
 
-    def _list_wanted(self, state: State) -> set[ImageRequest]:
+    def _list_desired(self, state: State) -> set[ImageRequest]:
         groups = (group for group in state.volume_groups.values() if self._node_id in group.mirror_ids)
         return {request for group in groups for request in list_images(state, group)}
 

@@ -22,7 +22,7 @@ from msgspec import Struct
 
 from consensus.commands import SetInSync
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import is_lost_or_removed
 from consensus.queries.durable_responses import requires_mirror
 from consensus.queries.volume_groups import has_lost_writer, list_placed_users
 from consensus.replica.attempts import try_command
@@ -37,14 +37,14 @@ log = structlog.get_logger()
 FIRST_ROUND_S = 5.0
 """How long responses wait for the first round to a mirror that is not in sync, which may be a full copy."""
 CAUGHT_UP_S = 10.0
-"""The lag below which a mirror becomes in sync. Two rounds of this length must fit into LONGEST_WAIT_S."""
+"""The lag below which a mirror becomes in sync. Two rounds of this length must fit into MAX_WAIT_S."""
 SILENT_S = 10.0
 """How long an in-sync mirror may fail or stay silent. A restart of its daemon takes less than this."""
-LONGEST_WAIT_S = 30.0
+MAX_WAIT_S = 30.0
 """Maximum time that responses wait for a mirror for any other reason. A writer with a failed pool is declared lost
 sooner.
 """
-_FORGET_S = 2 * LONGEST_WAIT_S
+_TICKET_TTL_S = 2 * MAX_WAIT_S
 _TICK_S = 0.5
 
 
@@ -140,7 +140,7 @@ class InSyncMirrors:
         return -math.inf if requires_mirror(self._deps.fsm.state, self._group.namespace) else trio.current_time()
 
     def _drop_tickets(self) -> None:
-        until_s = max(self._compute_confirmed_s(), trio.current_time() - _FORGET_S)
+        until_s = max(self._compute_confirmed_s(), trio.current_time() - _TICKET_TTL_S)
         while self._tickets and self._tickets[0] <= until_s:
             self._tickets.popleft()
 
@@ -180,9 +180,9 @@ class InSyncMirrors:
         is_stuck = not self._awaited and requires_mirror(state, group.namespace)
         for node_id in group.mirror_ids:
             link = self._find_link(node_id)
-            if node_id in self._awaited or link is None or link.problem or is_away(state, node_id):
+            if node_id in self._awaited or link is None or link.problem or is_lost_or_removed(state, node_id):
                 continue
-            if now_s - link.confirmed_s < (LONGEST_WAIT_S if is_stuck else CAUGHT_UP_S):
+            if now_s - link.confirmed_s < (MAX_WAIT_S if is_stuck else CAUGHT_UP_S):
                 self._awaited[node_id] = now_s
                 link.hurry()
 
@@ -216,7 +216,7 @@ class InSyncMirrors:
 
     def _has_failed(self, group: VolumeGroup, node_id: str) -> bool:
         """Return whether to stop waiting for a mirror. An in-sync mirror is kept while no response waits for it."""
-        is_down, is_recorded = is_away(self._deps.fsm.state, node_id), node_id in group.in_sync_ids
+        is_down, is_recorded = is_lost_or_removed(self._deps.fsm.state, node_id), node_id in group.in_sync_ids
         if node_id not in group.mirror_ids or (is_down and not is_recorded):
             return True
         confirmed_s, now_s = self._get_confirmed_s(node_id), trio.current_time()
@@ -225,4 +225,4 @@ class InSyncMirrors:
         waited_s, link = now_s - max(oldest_s, self._awaited[node_id]), self._find_link(node_id)
         is_silent = link is not None and now_s - link.unanswered_since_s > SILENT_S
         is_new = not is_recorded and confirmed_s == -math.inf
-        return is_down or is_silent or waited_s > (FIRST_ROUND_S if is_new else LONGEST_WAIT_S)
+        return is_down or is_silent or waited_s > (FIRST_ROUND_S if is_new else MAX_WAIT_S)

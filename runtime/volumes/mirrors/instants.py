@@ -49,7 +49,7 @@ def is_unchanged(source: Source, snapshot: Snapshot) -> bool:
     return (info.uuid, info.ctransid) == (snapshot.info.parent_uuid, snapshot.info.ctransid)
 
 
-def try_instant(
+def try_consistent_snapshots(
     sources: Mapping[str, Source], unchanged: Mapping[str, Snapshot], names: Mapping[str, str]
 ) -> dict[str, Snapshot] | None:
     """Return one snapshot per source, all of the same instant, or None if writes intervened and a retry is needed.

@@ -12,14 +12,14 @@ import re
 import secrets
 from collections.abc import Iterable, Mapping
 
-MOST_RUNS = 200
+MAX_RUNS = 200
 """Maximum runs remembered. A mirror that misses more writer restarts than this retains a copy although its data is not
 newer.
 """
 _NAME = re.compile(r"([0-9a-f]{8})([0-9a-f]{8})([0-9a-f]{8})[0-9a-f]{8}")
 
 
-def mint_run() -> str:
+def new_run_id() -> str:
     return secrets.token_hex(4)
 
 
@@ -27,22 +27,26 @@ def name_snapshot(engine_name: str, run: str, number: int) -> str:
     """Return a new snapshot name. It ends in random digits, since a machine restored from a snapshot repeats
     numbers.
     """
-    return f"{_mark(engine_name)}{run}{number:08x}{secrets.token_hex(4)}"
+    return f"{_compute_lineage_mark(engine_name)}{run}{number:08x}{secrets.token_hex(4)}"
 
 
-def note_taken(taken: Mapping[str, int], names: Iterable[str]) -> dict[str, int]:
+def record_taken(taken: Mapping[str, int], names: Iterable[str]) -> dict[str, int]:
     """Return `taken`, the highest sequence number of each run, updated with the snapshots in `names`."""
     runs = dict(taken)
     for _, run, number in (match.groups() for match in map(_NAME.fullmatch, names) if match):
         runs[run] = max(int(number, 16), runs.get(run, 0))
-    return dict(list(runs.items())[-MOST_RUNS:])
+    return dict(list(runs.items())[-MAX_RUNS:])
 
 
 def is_forgotten(taken: Mapping[str, int], engine_name: str, name: str) -> bool:
     """Return whether snapshot `name` is of the copy `engine_name`, but newer than any that its writer remembers."""
     match = _NAME.fullmatch(name)
-    return match is not None and match[1] == _mark(engine_name) and int(match[3], 16) > taken.get(match[2], 0)
+    return (
+        match is not None
+        and match[1] == _compute_lineage_mark(engine_name)
+        and int(match[3], 16) > taken.get(match[2], 0)
+    )
 
 
-def _mark(engine_name: str) -> str:
+def _compute_lineage_mark(engine_name: str) -> str:
     return hashlib.sha256(engine_name.encode()).hexdigest()[:8]

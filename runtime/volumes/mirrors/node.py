@@ -16,17 +16,17 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.peers.nodes import Nodes
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 from runtime.supervision.workers import Work, Workers
 from runtime.tasks.image_pulls import ImagePulls
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.fence.promises import Promises
-from runtime.volumes.mirrors.cleaner import MirrorCleaner, list_ordered_keys, list_used_keys
+from runtime.volumes.mirrors.cleaner import MirrorCleaner, list_discarded_keys, list_used_keys
 from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.health import PoolHealth
 from runtime.volumes.mirrors.images import PULL_IMAGES, MirrorImages
 from runtime.volumes.mirrors.in_sync import InSyncDeps
-from runtime.volumes.mirrors.promotion import Complete, Promoter
+from runtime.volumes.mirrors.promotion import ApplyLaterWrites, Promoter
 from runtime.volumes.mirrors.receiver import Receiver
 from runtime.volumes.mirrors.sender import Link
 from runtime.volumes.mirrors.services import KEEP_ROUND, VERIFY_REPLICAS
@@ -40,7 +40,7 @@ from runtime.volumes.provider import VolumeProvider
 
 log = structlog.get_logger()
 
-_CLEAN_AGAIN_S = 10.0
+_CLEAN_RETRY_S = 10.0
 
 
 class NodeMirrors:
@@ -62,7 +62,7 @@ class NodeMirrors:
         pulls: ImagePulls,
         caught_up: Callable[[], Awaitable[None]],
         period_s: float = SYNC_INTERVAL_S,
-        complete: Complete | None = None,
+        complete: ApplyLaterWrites | None = None,
         is_unfenced: Callable[[], bool] = lambda: False,
     ) -> None:
         self._node_id = node_id = nodes.node_id
@@ -167,7 +167,7 @@ class NodeMirrors:
             self._has_groups.set()
         elif self._has_groups.is_set():
             self._has_groups = trio.Event()
-        duties = frozenset(list_used_keys(state, self._node_id)), frozenset(list_ordered_keys(state, self._node_id))
+        duties = frozenset(list_used_keys(state, self._node_id)), frozenset(list_discarded_keys(state, self._node_id))
         wanted[duties] = "unused copies", self._clean
         return wanted
 
@@ -178,8 +178,8 @@ class NodeMirrors:
                     return
             except (OSError, PoolUnavailable) as error:
                 log.warning("copies_not_cleaned", reason=str(error))
-                note_problem("copies_not_cleaned", str(error), again_s=_CLEAN_AGAIN_S)
-            await trio.sleep(_CLEAN_AGAIN_S)
+                record_problem("copies_not_cleaned", str(error), again_s=_CLEAN_RETRY_S)
+            await trio.sleep(_CLEAN_RETRY_S)
 
 
 def _select_tables(state: State) -> tuple[object, ...]:

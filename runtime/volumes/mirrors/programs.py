@@ -17,9 +17,14 @@ from runtime.system_calls import create_memory_file
 
 _BUFFER_BYTES = 1 << 20
 _MESSAGE_BYTES = 400
-_PASSING = ("No space left on device", "Disk quota exceeded", "Read-only file system", "Cannot allocate memory")
+_ENVIRONMENT_ERRORS = (
+    "No space left on device",
+    "Disk quota exceeded",
+    "Read-only file system",
+    "Cannot allocate memory",
+)
 """Errors that are not caused by the incremental stream, so a full copy would hit them too."""
-_OF_ATTRIBUTE = re.compile(
+_XATTR_ERROR = re.compile(
     r"ERROR: lsetxattr (?P<file>.*?) (?P<name>(?:user|trusted|security|system|btrfs)\.[^=]*)"
     r"=.* failed: (?P<cause>[^\n]*)",
     re.DOTALL,
@@ -35,7 +40,7 @@ class ProgramFailed(OSError):
         self.blames_stream = blames_stream
 
 
-class Program:
+class BtrfsProcess:
     """A running `btrfs` process. `socket` is the daemon's end of its data stream."""
 
     def __init__(self, verb: str, process: trio.Process, stream: trio.socket.SocketType, errors: IO[bytes]) -> None:
@@ -57,10 +62,10 @@ class Program:
 
 def explain_failure(verb: str, status: int, output: str) -> ProgramFailed:
     """Build the exception for a failed `btrfs` command from its exit status and error output."""
-    if (found := _OF_ATTRIBUTE.search(output)) is not None:
+    if (found := _XATTR_ERROR.search(output)) is not None:
         cause = found["cause"]
         text = f"the extended attribute {found['name']!r} of {found['file'][-_MESSAGE_BYTES:]!r} cannot be set: {cause}"
-        if cause == _PASSING[0]:
+        if cause == _ENVIRONMENT_ERRORS[0]:
             text += (
                 ". Unless the replica's pool is full, the attribute is too large: pools created since version 0.7 take"
                 " about 3,900 bytes. Shorten it, or remove it with `setfattr -x`"
@@ -69,23 +74,23 @@ def explain_failure(verb: str, status: int, output: str) -> ProgramFailed:
         lines = (line for line in output.splitlines() if line and not line.startswith("Chroot to"))
         cause = "; ".join(line.removeprefix("ERROR: ") for line in lines)
         text = cause[-_MESSAGE_BYTES:] or f"status {status}"
-    blames_stream = not any(words in cause for words in _PASSING)
+    blames_stream = not any(words in cause for words in _ENVIRONMENT_ERRORS)
     return ProgramFailed(f"`btrfs {verb}` has failed: {text}", blames_stream=blames_stream)
 
 
-def start_send(snapshot: Path, parent: Path | None) -> AbstractAsyncContextManager[Program]:
+def start_send(snapshot: Path, parent: Path | None) -> AbstractAsyncContextManager[BtrfsProcess]:
     """Start `btrfs send` for a snapshot, incrementally from `parent` if given. Raises OSError."""
     return _start("send", [*(() if parent is None else ("-p", str(parent))), str(snapshot)])
 
 
-def start_receive(folder: Path, lock: int) -> AbstractAsyncContextManager[Program]:
+def start_receive(folder: Path, lock: int) -> AbstractAsyncContextManager[BtrfsProcess]:
     """Start `btrfs receive` to create a snapshot in `folder`. It inherits the descriptor `lock`. Raises OSError."""
     # Use a chroot: the stream contains paths and links chosen by apps, and the program runs as root.
     return _start("receive", ["--chroot", str(folder)], inherited=(lock,))
 
 
 @asynccontextmanager
-async def _start(verb: str, arguments: Sequence[str], *, inherited: Sequence[int] = ()) -> AsyncIterator[Program]:
+async def _start(verb: str, arguments: Sequence[str], *, inherited: Sequence[int] = ()) -> AsyncIterator[BtrfsProcess]:
     ours, theirs = socket.socketpair()
     with trio.socket.from_stdlib_socket(ours) as stream, os.fdopen(create_memory_file("btrfs"), "rb") as errors:
         with theirs:
@@ -100,7 +105,7 @@ async def _start(verb: str, arguments: Sequence[str], *, inherited: Sequence[int
                 env={"PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin", "LC_ALL": "C"},
             )
         try:
-            yield Program(verb, process, stream, errors)
+            yield BtrfsProcess(verb, process, stream, errors)
         finally:
             if process.returncode is None:
                 process.kill()

@@ -30,7 +30,7 @@ from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
 log = structlog.get_logger()
 
 
-Complete = Callable[[str, HeldRound, str, Path], Awaitable[None]]
+ApplyLaterWrites = Callable[[str, HeldRound, str, Path], Awaitable[None]]
 """A function of `(key, round, engine name, directory)` that applies any later writes that this node has to a new copy.
 Raises VolumeError.
 """
@@ -38,7 +38,11 @@ Raises VolumeError.
 
 class Promoter:
     def __init__(
-        self, store: MirrorStore, provider: VolumeProvider, cleaner: VolumeCleaner, complete: Complete | None = None
+        self,
+        store: MirrorStore,
+        provider: VolumeProvider,
+        cleaner: VolumeCleaner,
+        complete: ApplyLaterWrites | None = None,
     ) -> None:
         self._complete = complete
         self._store = store

@@ -26,9 +26,9 @@ from runtime.volumes.pool.pool import PoolUnavailable
 
 log = structlog.get_logger()
 
-_ROOM_BYTES = 2 * SLICE_BYTES
+_MIN_FREE_BYTES = 2 * SLICE_BYTES
 """Free space required before each slice. Replicas must not take the last space from volumes that are written here."""
-_MOST_UNSYNCED_SLICES = 8
+_MAX_UNSYNCED_SLICES = 8
 """Limits the dirty pages of a large transfer, which would delay the fsyncs of Raft and of apps."""
 
 
@@ -82,7 +82,7 @@ class Receiver:
     async def _receive_rounds(self, peer: str, follow: Follow, wire: Wire) -> None:
         self._check_writer(peer, follow)
         await self._store.open()
-        held = {key: await self._store.list_whole(key) for key in follow.keys.values()}
+        held = {key: await self._store.list_complete(key) for key in follow.keys.values()}
         while True:
             rounds = [self._store.get_round(key) for key in held]
             is_current = all(each is not None and each.epoch == follow.epoch for each in rounds)
@@ -139,7 +139,7 @@ class Receiver:
             async with start_receive(folder, lock) as program:
                 is_last = False
                 while not is_last:
-                    lack = await self._make_room()
+                    lack = await self._ensure_free_space()
                     self._unsynced_slices += 1
                     if lack is not None:
                         # The slice is already in flight, and the writer reads a reply only after sending it, so discard
@@ -156,16 +156,16 @@ class Receiver:
                             raise _Refused("`btrfs receive` exited before the snapshot was complete")
                     await wire.send(Reply(stamp=read_stamp()))
 
-    async def _make_room(self) -> OSError | None:
+    async def _ensure_free_space(self) -> OSError | None:
         """Make space in the pool for the next slice. Return the error if that fails, otherwise None."""
         # btrfs counts data as used only after a commit.
-        if self._unsynced_slices < _MOST_UNSYNCED_SLICES:
+        if self._unsynced_slices < _MAX_UNSYNCED_SLICES:
             with suppress(OSError):
-                await self._store.pool.make_room(_ROOM_BYTES + self._unsynced_slices * SLICE_BYTES)
+                await self._store.pool.ensure_free_space(_MIN_FREE_BYTES + self._unsynced_slices * SLICE_BYTES)
                 return None
         try:
             await self._sync()
-            await self._store.pool.make_room(_ROOM_BYTES)
+            await self._store.pool.ensure_free_space(_MIN_FREE_BYTES)
         except OSError as error:
             return error
         return None
@@ -203,6 +203,6 @@ class Receiver:
         """Free the space of a failed round now, since the writer may not come back and the pool may be full."""
         try:
             for key in follow.keys.values():
-                await self._store.list_whole(key)
+                await self._store.list_complete(key)
         except OSError as error:
             log.warning("unfinished_copy_not_removed", volumes=sorted(follow.keys), reason=str(error))

@@ -18,18 +18,18 @@ from msgspec import Struct
 from consensus import clock
 from runtime.volumes.mirrors import lineage
 from runtime.volumes.mirrors.freezer import freeze
-from runtime.volumes.mirrors.instants import Snapshot, Source, is_unchanged, try_instant
+from runtime.volumes.mirrors.instants import Snapshot, Source, is_unchanged, try_consistent_snapshots
 from runtime.volumes.mirrors.stamps import Stamp
 from runtime.volumes.mirrors.store import HeldRound, MirrorStore
 
 log = structlog.get_logger()
 
-_FREE_ATTEMPTS = 6
+_UNFROZEN_ATTEMPTS = 6
 """How many attempts at a consistent set of snapshots are made before the containers are frozen."""
 _FROZEN_ATTEMPTS = 3
-_SHORT_ROOM = 1.0
+_LOW_SPACE_THRESHOLD = 1.0
 """The `Disk.room` below which snapshots are deleted to leave space for apps: 5 % free, capped at 5 GiB."""
-MOST_INHERITED = 6
+MAX_INHERITED = 6
 """How many of the snapshots found at startup are kept for mirrors that have not yet reported what they have."""
 
 
@@ -89,7 +89,7 @@ class Rounds:
         """By mirror, the snapshots that it last received, and those in transit to it."""
         self._on_mirror: dict[str, Mapping[str, Sequence[str]]] = {}
         self._engine_names = {key: path.parent.name for key, path in subvolumes.items()}
-        self._run, self._number = lineage.mint_run(), 0
+        self._run, self._number = lineage.new_run_id(), 0
         self._taken: dict[str, dict[str, int]] = {}
         """By key, the highest snapshot number of each run; see `lineage`. It is saved to disk only at startup, since
         the newest snapshot's name supplies the rest.
@@ -101,20 +101,20 @@ class Rounds:
             if not self._held:
                 await self._store.open()
                 await self._store.drop_rounds(self._sources)
-                held = {key: await self._store.list_whole(key) for key in self._sources}
+                held = {key: await self._store.list_complete(key) for key in self._sources}
                 for key, names in held.items():
                     stored = await self._store.read_taken(key)
-                    self._taken[key] = lineage.note_taken(stored, names)
+                    self._taken[key] = lineage.record_taken(stored, names)
                     if self._taken[key] != stored:
                         await self._store.write_taken(key, self._taken[key])
                 self._held = held
                 # Keep the oldest and the newest: an unreachable mirror has an old snapshot, and the others have one of
                 # the last two.
                 self._inherited = {
-                    name for names in self._held.values() for name in (*names[: MOST_INHERITED - 2], *names[-2:])
+                    name for names in self._held.values() for name in (*names[: MAX_INHERITED - 2], *names[-2:])
                 }
 
-    def note_held(self, node_id: str, held: Mapping[str, Sequence[str]]) -> None:
+    def record_mirror_snapshots(self, node_id: str, held: Mapping[str, Sequence[str]]) -> None:
         """Record a mirror's snapshots, by key and oldest first. Call this only while nothing is in transit to it."""
         self._on_mirror[node_id] = held
         self._pins[node_id] = {name for key in self._sources if (name := self.find_parent(node_id, key))}
@@ -150,8 +150,8 @@ class Rounds:
     async def take(self, node_id: str, not_before_s: float, *, is_new: bool = False) -> Round:
         """Return a round that includes all writes before `not_before_s` (trio's clock).
 
-        The round is kept until the next `note_held` for this mirror. If `is_new` is true, even unchanged volumes get
-        new snapshots, which a mirror can receive alongside its old ones.
+        The round is kept until the next `record_mirror_snapshots` for this mirror. If `is_new` is true, even unchanged
+        volumes get new snapshots, which a mirror can receive alongside its old ones.
         """
         async with self._lock:
             if is_new:
@@ -159,7 +159,7 @@ class Rounds:
             if self._newest is None or self._newest.at_s < not_before_s:
                 # Prune first, so that the snapshots' commit also covers the deletions.
                 await self._prune()
-                self._newest = await self._take(not_before_s)
+                self._newest = await self._take_round(not_before_s)
             self._pins[node_id] |= self._newest.names
             return self._newest
 
@@ -190,7 +190,7 @@ class Rounds:
             await self._store.record(rounds, self._held)
             return True
 
-    async def drop_own(self) -> None:
+    async def drop_local_round(self) -> None:
         """Undo `record_own`, because this node remains the writer."""
         async with self._lock:
             await self._store.drop_rounds(self._sources)
@@ -202,10 +202,10 @@ class Rounds:
         full copy.
         """
         async with self._lock:
-            if self._pins.get(node_id) == set() or self._store.pool.measure().room >= _SHORT_ROOM:
+            if self._pins.get(node_id) == set() or self._store.pool.measure().room >= _LOW_SPACE_THRESHOLD:
                 return
             log.warning("copy_base_dropped", node=node_id, reason="the storage pool is nearly full")
-            self.note_held(node_id, {})
+            self.record_mirror_snapshots(node_id, {})
             for key, taken in self._taken.items():
                 # Save the lineage, since the newest snapshot may be deleted. If the pool is too full even for this, the
                 # mirror later retains a needless copy.
@@ -215,16 +215,16 @@ class Rounds:
                 self._newest = None
             await self._prune()
 
-    async def _take(self, not_before_s: float) -> Round:
+    async def _take_round(self, not_before_s: float) -> Round:
         # Try fewer times if freezing was needed before: each attempt costs commits, which would be wasted in every
         # round.
-        free_attempts = 2 if self._has_frozen else _FREE_ATTEMPTS
+        free_attempts = 2 if self._has_frozen else _UNFROZEN_ATTEMPTS
         switches: Sequence[Path] = ()
         for attempt in range(free_attempts + _FROZEN_ATTEMPTS):
             if attempt == free_attempts:
                 switches = await self._find_switches()
             async with freeze(switches):
-                taken = await self._try(trio.current_time() if attempt else not_before_s)
+                taken = await self._try_round(trio.current_time() if attempt else not_before_s)
             if taken is not None:
                 if switches and not self._has_frozen:
                     log.info("containers_frozen_for_round", containers=len(switches))
@@ -233,7 +233,7 @@ class Rounds:
             self._are_all_changing = False
         raise OSError("the volumes change too fast for a consistent snapshot")
 
-    async def _try(self, not_before_s: float) -> Round | None:
+    async def _try_round(self, not_before_s: float) -> Round | None:
         earlier = {} if self._newest is None else self._newest.snapshots
         at_s, unchanged = trio.current_time(), dict[str, Snapshot]()
         # Changes are visible only after a commit. If all volumes keep changing, the snapshots' own commit is enough.
@@ -248,15 +248,15 @@ class Rounds:
             new_names = {
                 key: lineage.name_snapshot(name, self._run, self._number) for key, name in self._engine_names.items()
             }
-            snapshots = await self._store.run_blocking(try_instant, self._sources, unchanged, new_names)
+            snapshots = await self._store.run_blocking(try_consistent_snapshots, self._sources, unchanged, new_names)
         if snapshots is None:
             return None
-        self._needs_pruning |= any(_is_repetition(snapshots[key], earlier[key]) for key in earlier.keys() - unchanged)
-        changed = {key: new for key, new in snapshots.items() if not _is_repetition(new, earlier.get(key))}
+        self._needs_pruning |= any(_is_duplicate(snapshots[key], earlier[key]) for key in earlier.keys() - unchanged)
+        changed = {key: new for key, new in snapshots.items() if not _is_duplicate(new, earlier.get(key))}
         self._are_all_changing = len(changed) == len(self._sources)
         for key, new in changed.items():
             self._held[key].append(new.path.name)
-            self._taken[key] = lineage.note_taken(self._taken[key], [new.path.name])
+            self._taken[key] = lineage.record_taken(self._taken[key], [new.path.name])
         snapshots = {**earlier, **changed}
         names = " ".join(snapshots[key].path.name for key in sorted(snapshots))
         round_id = hashlib.sha256(names.encode()).hexdigest()[:16]
@@ -280,7 +280,7 @@ class Rounds:
             self._needs_pruning = False
 
 
-def _is_repetition(new: Snapshot, earlier: Snapshot | None) -> bool:
+def _is_duplicate(new: Snapshot, earlier: Snapshot | None) -> bool:
     """Return whether both snapshots show the same state of the same subvolume."""
     if earlier is None:
         return False

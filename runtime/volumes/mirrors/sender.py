@@ -30,16 +30,16 @@ from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
-_RECORD_S = 600.0
+_RECORD_TIMEOUT_S = 600.0
 """Timeout for a mirror to sync a round to its disk. After an initial copy, that can mean gigabytes."""
 _FIRST_PAUSE_S = 0.25
-_LONGEST_PAUSE_S = 4.0
-_LONGEST_PAUSE_AFTER_DATA_S = 300.0
+_MAX_PAUSE_S = 4.0
+_MAX_PAUSE_AFTER_DATA_S = 300.0
 _BYTES_PER_SECOND_OF_PAUSE = 16 << 20
 """Scales the retry delay with the bytes sent, so that a large failing transfer does not occupy the network all day."""
 _FAILURES_BEFORE_FULL_COPY = 2
-_LOG_AGAIN_S = 60.0
-AWAY_S = 30.0
+_LOG_INTERVAL_S = 60.0
+UNREACHABLE_AFTER_S = 30.0
 """How long a mirror must be failing before the snapshots kept for it may be deleted to free space."""
 
 
@@ -129,7 +129,7 @@ class Link:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        pauses = Backoff(first_s=_FIRST_PAUSE_S, last_s=_LONGEST_PAUSE_S)
+        pauses = Backoff(first_s=_FIRST_PAUSE_S, last_s=_MAX_PAUSE_S)
         while True:
             before, self._sent_bytes = self.delivered, 0
             try:
@@ -137,10 +137,10 @@ class Link:
             except (OSError, PoolUnavailable) as error:
                 self.unanswered_since_s = math.inf
                 self._bad_streams += isinstance(error, ProgramFailed) and error.blames_stream
-                self._note_failure(f"on node {self._nodes.node_id}: {error}", isinstance(error, NestedSubvolume))
+                self._record_failure(f"on node {self._nodes.node_id}: {error}", isinstance(error, NestedSubvolume))
             if self.delivered is not before:
                 pauses.reset()
-            wasted_s = min(self._sent_bytes / _BYTES_PER_SECOND_OF_PAUSE, _LONGEST_PAUSE_AFTER_DATA_S)
+            wasted_s = min(self._sent_bytes / _BYTES_PER_SECOND_OF_PAUSE, _MAX_PAUSE_AFTER_DATA_S)
             await trio.sleep(max(pauses.next_s(), wasted_s))
 
     async def _attempt(self) -> None:
@@ -152,24 +152,24 @@ class Link:
                 await self._send_rounds(Wire(stream))
         except _MirrorFailed as error:
             self._bad_streams += error.blames_stream
-            self._note_failure(f"on node {self.node_id}: {error}")
+            self._record_failure(f"on node {self.node_id}: {error}")
         except VolumeError as error:
-            self._note_failure(f"node {self.node_id} has newer data than the writer, and cannot retain it: {error}")
+            self._record_failure(f"node {self.node_id} has newer data than the writer, and cannot retain it: {error}")
         except trio.TooSlowError:
-            self._note_failure(f"node {self.node_id} does not accept data")
+            self._record_failure(f"node {self.node_id} does not accept data")
         except (PeerError, FrameError) as error:
-            self._note_failure(f"node {self.node_id} does not respond: {error}")
-        if self.failed_s - self.failing_s >= AWAY_S:
+            self._record_failure(f"node {self.node_id} does not respond: {error}")
+        if self.failed_s - self.failing_s >= UNREACHABLE_AFTER_S:
             await self._rounds.give_way(self.node_id)
 
     def _expect_progress(self) -> None:
         self.unanswered_since_s = min(self.unanswered_since_s, trio.current_time())
 
-    def _note_failure(self, problem: str, needs_person: bool = False) -> None:
+    def _record_failure(self, problem: str, needs_person: bool = False) -> None:
         self.failed_s = now_s = trio.current_time()
         if not self.problem:
             self.failing_s = now_s
-        if not self.problem or (problem != self.problem and now_s >= self._logged_at_s + _LOG_AGAIN_S):
+        if not self.problem or (problem != self.problem and now_s >= self._logged_at_s + _LOG_INTERVAL_S):
             log.warning("copy_delayed", volumes=sorted(self._follow.keys), node=self.node_id, reason=problem)
             self._logged_at_s = now_s
         self.problem, self.needs_person = problem, needs_person
@@ -177,7 +177,7 @@ class Link:
 
     async def _send_rounds(self, wire: Wire) -> NoReturn:
         self._stamps.clear()
-        self._note_holdings(await self._read_reply(wire, IDLE_S))
+        self._record_mirror_state(await self._read_reply(wire, IDLE_S))
         if self._rounds.find_forgotten(self.node_id):
             await self._nodes.call(self.node_id, KEEP_ROUND, KeepRequest(self._follow.group, self._nodes.node_id))
         self._notify()
@@ -212,8 +212,8 @@ class Link:
                 parent = self._rounds.find_parent(self.node_id, part.key) if trusts_parent else ""
                 is_full |= not parent
                 await self._send_snapshot(wire, taken.snapshots[part.key], parent)
-        reply = await self._read_reply(wire, _RECORD_S if self._sent_bytes else IDLE_S)
-        self._note_holdings(reply)
+        reply = await self._read_reply(wire, _RECORD_TIMEOUT_S if self._sent_bytes else IDLE_S)
+        self._record_mirror_state(reply)
         self.unanswered_since_s = math.inf
         if reply.is_binding:
             self.confirmed_s = taken.at_s
@@ -256,7 +256,7 @@ class Link:
                     # Check the exit status: a failed program's stream also ends, and must not count as complete.
                     await program.finish()
                 await wire.send(SliceEnd(is_last))
-                await self._read_reply(wire, _RECORD_S)
+                await self._read_reply(wire, _RECORD_TIMEOUT_S)
                 self.unanswered_since_s = trio.current_time()
 
     async def _read_reply(self, wire: Wire, timeout_s: float) -> Reply:
@@ -269,9 +269,9 @@ class Link:
             if not reply.is_verifying:
                 return reply
 
-    def _note_holdings(self, reply: Reply) -> None:
+    def _record_mirror_state(self, reply: Reply) -> None:
         self._stamps.append((trio.current_time(), reply.stamp))
-        self._rounds.note_held(self.node_id, reply.held)
+        self._rounds.record_mirror_snapshots(self.node_id, reply.held)
         self.is_current, self.rebuilding = reply.is_current, reply.damaged
 
     def _notify(self) -> None:

@@ -55,7 +55,7 @@ class HeldRound(Struct, frozen=True, kw_only=True):
     data_at_s: float
 
 
-class Received(Struct, frozen=True):
+class ReceivedSnapshots(Struct, frozen=True):
     """The complete snapshots of one volume that a node has received, oldest first. On a writer, `round` is None."""
 
     snapshots: tuple[str, ...] = ()
@@ -76,7 +76,7 @@ class MirrorStore:
 
     def __init__(self, pool: StoragePool) -> None:
         self.pool = pool
-        self.received: Mapping[str, Received] = {}
+        self.received: Mapping[str, ReceivedSnapshots] = {}
         self._is_open = False
         self._threads = trio.CapacityLimiter(_THREADS)
         self._record_lock = trio.Lock()
@@ -103,7 +103,7 @@ class MirrorStore:
         return self.pool.root / "mirrors" / key
 
     def get_round(self, key: str) -> HeldRound | None:
-        return self.received.get(key, Received()).round
+        return self.received.get(key, ReceivedSnapshots()).round
 
     async def read_taken(self, key: str) -> dict[str, int]:
         try:
@@ -171,9 +171,9 @@ class MirrorStore:
                 self._synced_at_s = began_s
             return self._synced_at_s
 
-    async def list_whole(self, key: str) -> list[str]:
+    async def list_complete(self, key: str) -> list[str]:
         """Delete partly received snapshots, and return the names of the complete ones, oldest first."""
-        folder, entry = self.get_folder(key), self.received.get(key, Received())
+        folder, entry = self.get_folder(key), self.received.get(key, ReceivedSnapshots())
         pinned = [path.name for path in self._pins if path.parent == folder]
         whole = await self.run_blocking(_remove_unfinished, folder, (*entry.snapshots, *pinned))
         await self._forget(key, set(entry.snapshots) - set(whole))
@@ -184,16 +184,16 @@ class MirrorStore:
 
         Of the earlier snapshots, only those in `kept` stay in the record.
         """
-        changes: dict[str, Received | None] = {}
+        changes: dict[str, ReceivedSnapshots | None] = {}
         for key, held in rounds.items():
-            earlier = self.received.get(key, Received()).snapshots
+            earlier = self.received.get(key, ReceivedSnapshots()).snapshots
             names = [name for name in earlier if name in kept[key] and name != held.snapshot]
-            changes[key] = Received((*names, held.snapshot), held)
+            changes[key] = ReceivedSnapshots((*names, held.snapshot), held)
         await self._write(changes)
 
     def refresh(self, rounds: Mapping[str, HeldRound]) -> None:
         """Update the recorded rounds' timestamps in memory only. After a restart, the rounds look older again."""
-        fresh = {key: Received(self.received[key].snapshots, held) for key, held in rounds.items()}
+        fresh = {key: ReceivedSnapshots(self.received[key].snapshots, held) for key, held in rounds.items()}
         self.received = {**self.received, **fresh}
 
     async def drop_rounds(self, keys: Iterable[str]) -> None:
@@ -201,7 +201,7 @@ class MirrorStore:
 
         The snapshots are kept as parents for incremental sends.
         """
-        if changes := {key: Received(self.received[key].snapshots) for key in keys if self.get_round(key)}:
+        if changes := {key: ReceivedSnapshots(self.received[key].snapshots) for key in keys if self.get_round(key)}:
             await self._write(changes)
 
     async def prune(self, key: str, kept: Collection[str]) -> None:
@@ -221,7 +221,7 @@ class MirrorStore:
             return False
         if key in self.received:
             # Clear the round in memory first, so that no PREPARE starts while the record is being written.
-            self.received = {**self.received, key: Received()}
+            self.received = {**self.received, key: ReceivedSnapshots()}
             await self._write({key: None})
         for path in (self._locate_taken(key), self.locate_intact(key)):
             await self.run_blocking(path.unlink, True)
@@ -230,13 +230,15 @@ class MirrorStore:
 
     async def _forget(self, key: str, names: Collection[str]) -> None:
         """Remove snapshots from the record, so that a later one with the same name is not assumed to be complete."""
-        entry = self.received.get(key, Received())
+        entry = self.received.get(key, ReceivedSnapshots())
         if any(name in names for name in entry.snapshots):
             held = None if entry.round is None or entry.round.snapshot in names else entry.round
-            await self._write({key: Received(tuple(name for name in entry.snapshots if name not in names), held)})
+            await self._write(
+                {key: ReceivedSnapshots(tuple(name for name in entry.snapshots if name not in names), held)}
+            )
 
-    async def _write(self, changes: Mapping[str, Received | None]) -> None:
-        def merge() -> dict[str, Received]:
+    async def _write(self, changes: Mapping[str, ReceivedSnapshots | None]) -> None:
+        def merge() -> dict[str, ReceivedSnapshots]:
             return {key: entry for key, entry in {**self.received, **changes}.items() if entry is not None}
 
         async with self._record_lock:
@@ -258,9 +260,9 @@ def lock_folder(folder: Path) -> Iterator[int]:
         os.close(descriptor)
 
 
-def _read_record(path: Path) -> dict[str, Received]:
+def _read_record(path: Path) -> dict[str, ReceivedSnapshots]:
     try:
-        return msgspec.json.decode(path.read_bytes(), type=dict[str, Received])
+        return msgspec.json.decode(path.read_bytes(), type=dict[str, ReceivedSnapshots])
     except FileNotFoundError:
         return {}
     except msgspec.DecodeError as error:

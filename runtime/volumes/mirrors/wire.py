@@ -24,7 +24,7 @@ import msgspec
 import trio
 from msgspec import Meta, Struct
 
-from runtime.network.bulk import Steps, Wait, limited, transfer
+from runtime.network.bulk import Steps, Wait, transfer, with_idle_timeout
 from runtime.peers.channel import PeerStream
 from runtime.peers.framing import MAX_FRAME_BYTES, FrameError, send_frame
 from runtime.volumes.mirrors.stamps import Stamp
@@ -37,7 +37,7 @@ _SLICE_S = 2.0
 """A slice also ends after this time, so that a slow mirror can be distinguished from a silent one."""
 IDLE_S = 120.0
 """Idle timeout for a mirror that accepts no data."""
-_PIECE_BYTES = 512 << 10
+_CHUNK_BYTES = 512 << 10
 _LENGTH_BYTES = 4
 
 SnapshotName = Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
@@ -139,21 +139,21 @@ class Wire:
         data = bytearray()
         while len(data) < size:
             if not self._unread:
-                self._note_received(await self._stream.receive())
-            data += self._take(size - len(data))
+                self._buffer_received(await self._stream.receive())
+            data += self._read_up_to(size - len(data))
         return bytes(data)
 
-    def _note_received(self, data: bytes) -> None:
+    def _buffer_received(self, data: bytes) -> None:
         if not data:
             raise FrameError("the connection was closed")
         self._unread = memoryview(data)
 
-    def _take(self, most: int) -> memoryview:
+    def _read_up_to(self, most: int) -> memoryview:
         taken, self._unread = self._unread[:most], self._unread[most:]
         return taken
 
     def _send_slice(self, source: trio.socket.SocketType) -> Steps[tuple[int, bool]]:
-        frame = memoryview(bytearray(_LENGTH_BYTES + _PIECE_BYTES))
+        frame = memoryview(bytearray(_LENGTH_BYTES + _CHUNK_BYTES))
         total, has_ended, end_s = 0, False, time.monotonic() + _SLICE_S
         while total < SLICE_BYTES and not has_ended and time.monotonic() < end_s:
             try:
@@ -164,8 +164,8 @@ class Wire:
             total, has_ended = total + size, not size
             if size:
                 frame[:_LENGTH_BYTES] = size.to_bytes(_LENGTH_BYTES, "big")
-                yield from limited(self._stream.sending(frame[: _LENGTH_BYTES + size]), IDLE_S)
-        yield from limited(self._stream.sending(bytes(_LENGTH_BYTES)), IDLE_S)
+                yield from with_idle_timeout(self._stream.sending(frame[: _LENGTH_BYTES + size]), IDLE_S)
+        yield from with_idle_timeout(self._stream.sending(bytes(_LENGTH_BYTES)), IDLE_S)
         return total, has_ended
 
     def _receive_slice(self, target: trio.socket.SocketType) -> Steps[bool]:
@@ -183,8 +183,8 @@ class Wire:
 
     def _receive_some(self, most: int) -> Steps[memoryview]:
         if not self._unread:
-            self._note_received((yield from self._stream.receiving()))
-        return self._take(most)
+            self._buffer_received((yield from self._stream.receiving()))
+        return self._read_up_to(most)
 
 
 def _decode_length(data: bytes) -> int:

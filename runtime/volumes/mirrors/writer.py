@@ -27,7 +27,7 @@ from runtime.peers.nodes import Nodes
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.mirrors.continuity import Continuity
-from runtime.volumes.mirrors.freezer import find_switches
+from runtime.volumes.mirrors.freezer import find_freezer_files
 from runtime.volumes.mirrors.handover import HandoverSteps
 from runtime.volumes.mirrors.rounds import Rounds
 from runtime.volumes.mirrors.sender import Link
@@ -117,7 +117,7 @@ class GroupWriter:
             link = self.links[handover.to]
             wanted[link, handover.since_s] = unit, partial(self._hand_over, handover, link, rounds)
         else:
-            wanted["no handover"] = unit, rounds.drop_own
+            wanted["no handover"] = unit, rounds.drop_local_round
         return wanted
 
     def _get_interval_s(self) -> float:
@@ -153,4 +153,4 @@ class GroupWriter:
             containers = await self._deps.engine.list({})
         except EngineError as error:
             raise OSError(f"the container engine does not respond: {error}") from error
-        return await self._deps.store.run_blocking(find_switches, containers, set(self._engine_names.values()))
+        return await self._deps.store.run_blocking(find_freezer_files, containers, set(self._engine_names.values()))

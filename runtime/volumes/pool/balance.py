@@ -17,7 +17,7 @@ from runtime import oom_scores
 _GIB = 1 << 30
 
 
-def is_due(size_bytes: int, *, unallocated_bytes: int, free_bytes: int) -> bool:
+def is_balance_due(size_bytes: int, *, unallocated_bytes: int, free_bytes: int) -> bool:
     """Return whether a pool that cannot grow has little unallocated space, but much free space inside chunks."""
     little = min(size_bytes // 8, _GIB)
     return unallocated_bytes < little and free_bytes - unallocated_bytes >= 2 * little

@@ -26,7 +26,7 @@ _SUBVOLUME_INODE = 256
 _CREATE_READ_ONLY = 1 << 1
 _ROOT_READ_ONLY = 1 << 0
 _GLOBAL_RESERVE = 1 << 49
-_MOST_SPACES = 16
+_MAX_SPACES = 16
 _CHILDREN_BYTES, _CHILDREN_COUNT_AT = 4096, 4088
 _NAME_ARGS = struct.Struct("=q4088s")
 _SNAPSHOT_ARGS = struct.Struct("=qQQ32x4040s")
@@ -158,7 +158,7 @@ def fill_device(path: Path) -> None:
 
 def count_allocated(path: Path) -> int:
     """Return the bytes that the file system of `path` has allocated to data and metadata chunks."""
-    answer = call(path, READ | WRITE, 20, struct.pack("=2Q", _MOST_SPACES, 0), tail_bytes=24 * _MOST_SPACES)
+    answer = call(path, READ | WRITE, 20, struct.pack("=2Q", _MAX_SPACES, 0), tail_bytes=24 * _MAX_SPACES)
     return sum(total for kind, total, _ in struct.iter_unpack("=3Q", answer[16:]) if not kind & _GLOBAL_RESERVE)
 
 

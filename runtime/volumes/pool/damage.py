@@ -22,7 +22,7 @@ MAX_LISTED = 10
 _CHUNK_BYTES = 1 << 20
 _STEP_S = 1.0
 _DAMAGED = (errno.EIO, errno.EUCLEAN)
-_CHANGED = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO, errno.EWOULDBLOCK)
+_CHANGED_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO, errno.EWOULDBLOCK)
 """Errors that mean an app has deleted or replaced the file, or holds a lease on it."""
 
 
@@ -83,7 +83,7 @@ class Inspection:
                     path = b"." if parent is None else os.path.normpath(os.path.join(prefix, name))
                     if parent is not None and not self._is_wanted(path):
                         continue
-                    with self._note_damage(path):
+                    with self._record_damage(path):
                         if stat.S_ISDIR(os.lstat(name, dir_fd=parent).st_mode):
                             folder = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
                             folders.append((folder, path, []))
@@ -98,7 +98,7 @@ class Inspection:
         return self._only is None or any((each.path + b"/").startswith(path + b"/") for each in self._only.files)
 
     @contextmanager
-    def _note_damage(self, path: bytes) -> Iterator[None]:
+    def _record_damage(self, path: bytes) -> Iterator[None]:
         try:
             yield
         except OSError as error:
@@ -106,7 +106,7 @@ class Inspection:
                 self._count += 1
                 if len(self._files) < MAX_LISTED:
                     self._files.append(DamagedFile(path, _read_version(self._top, path)))
-            elif error.errno not in _CHANGED:
+            elif error.errno not in _CHANGED_ERRNOS:
                 raise
 
 

@@ -9,7 +9,7 @@ from runtime.node.disks import MIN_FREE_BYTES, MIN_FREE_SHARE, RECOVERY_FACTOR, 
 
 _MIB = 1 << 20
 _GIB = 1 << 30
-SMALLEST_BYTES = 256 * _MIB
+MIN_POOL_BYTES = 256 * _MIB
 """Minimum pool size. Below this, btrfs has hardly any space for data."""
 _STEP_BYTES = 16 * _MIB
 
@@ -55,7 +55,7 @@ class Growth(Struct, frozen=True, kw_only=True):
         if lacking <= 0:
             return size_bytes
         wanted = _round_down(size_bytes + lacking + headroom // 2) + _STEP_BYTES
-        return min(max(wanted, SMALLEST_BYTES), self.find_largest(size_bytes, disk))
+        return min(max(wanted, MIN_POOL_BYTES), self.find_largest(size_bytes, disk))
 
 
 def _round_down(size_bytes: int) -> int:

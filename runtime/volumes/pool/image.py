@@ -67,7 +67,7 @@ def grow(file: Path, target: Path, size_bytes: int) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-    loop.follow_size(file)
+    loop.refresh_capacity(file)
     btrfs.fill_device(target)
 
 

@@ -62,7 +62,7 @@ def find_device(file: Path) -> Path | None:
         return _hold_device(stack, file)
 
 
-def follow_size(file: Path) -> None:
+def refresh_capacity(file: Path) -> None:
     """Make the file's loop device pick up the file's new size."""
     with ExitStack() as stack:
         device = _hold_device(stack, file)

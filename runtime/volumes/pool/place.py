@@ -12,7 +12,7 @@ from pathlib import Path
 from consensus.durable import sync_directory
 
 ROOT, FILE = "root", "pool.img"
-_ELSEWHERE = "hivemind-pool"
+_EXTERNAL_DIR_NAME = "hivemind-pool"
 
 
 class PoolElsewhere(Exception):
@@ -26,7 +26,7 @@ def find_directory(data_dir: Path) -> Path:
 
 def choose_directory(data_dir: Path, pool_dir: Path | None) -> Path:
     """Return the directory that holds the pool once the daemon has applied the setting `pool_dir`."""
-    return find_directory(data_dir) if pool_dir is None else pool_dir.absolute() / _ELSEWHERE
+    return find_directory(data_dir) if pool_dir is None else pool_dir.absolute() / _EXTERNAL_DIR_NAME
 
 
 def may_have_data(directory: Path) -> bool:
@@ -39,7 +39,7 @@ def is_detached(directory: Path) -> bool:
     return directory.is_symlink() and not directory.exists()
 
 
-def follow_setting(data_dir: Path, pool_dir: Path | None) -> None:
+def apply_pool_dir(data_dir: Path, pool_dir: Path | None) -> None:
     """Make the pool's directory a link into `pool_dir`. Without the setting, the pool stays where it is.
 
     Raises:

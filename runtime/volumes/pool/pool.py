@@ -23,9 +23,9 @@ from consensus.durable import sync_directory
 from runtime import trees
 from runtime.node import disks
 from runtime.node.disks import Disk
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import record_problem
 from runtime.volumes.pool import balance, btrfs, image, place, quotas, support
-from runtime.volumes.pool.growth import SMALLEST_BYTES, Growth
+from runtime.volumes.pool.growth import MIN_POOL_BYTES, Growth
 from runtime.volumes.pool.support import Support
 
 log = structlog.get_logger()
@@ -33,7 +33,7 @@ log = structlog.get_logger()
 CHECK_S = 1.0
 RETRY_S = 5.0
 """Retry delay after a failure to open the pool. Until it has passed, `open` raises the same error."""
-_UPKEEP_S = 60.0
+_MAINTENANCE_INTERVAL_S = 60.0
 _MIB = 1 << 20
 _FOLDERS = ("volumes", "mirrors", "tmp")
 _READ_ONLY = "btrfs has made the pool read-only after an error: see `dmesg`, repair the disk, and restart the machine"
@@ -96,7 +96,7 @@ class StoragePool:
 
     def examine(self) -> Support:
         """Return which kind of pool this node has or can have, or why it cannot have one."""
-        found = support.examine(self.directory, self._docker_host)
+        found = support.detect_support(self.directory, self._docker_host)
         return found if found.problem or not self._failure else Support(problem=self._failure)
 
     async def open(self) -> None:
@@ -110,7 +110,7 @@ class StoragePool:
             if not self.is_open:
                 raise PoolUnavailable(self._failure)
 
-    async def make_room(self, size_bytes: int) -> None:
+    async def ensure_free_space(self, size_bytes: int) -> None:
         """Grow the open pool so that `size_bytes` more fit. Raises OSError, with ENOSPC if they do not."""
         if size_bytes <= self.measure().free:
             await self._grow(size_bytes)
@@ -136,7 +136,7 @@ class StoragePool:
         more = self._growth.find_largest(size, disks.measure(self.directory)) - size
         return Disk(inside.total + more, inside.free + more)
 
-    async def measure_room(self) -> int:
+    async def measure_capacity(self) -> int:
         """Return how many more bytes fit, without creating the pool. Raises OSError and PoolUnavailable."""
         if self.exists:
             await self.open()
@@ -152,7 +152,11 @@ class StoragePool:
         """
         async with self._quota_lock:
             self._distant_limits.pop(subvolume, None)
-            if limit_bytes is not None and self.file.exists() and _is_distant(limit_bytes, self.file.stat().st_size):
+            if (
+                limit_bytes is not None
+                and self.file.exists()
+                and _is_limit_unreachable(limit_bytes, self.file.stat().st_size)
+            ):
                 self._distant_limits[subvolume], limit_bytes = limit_bytes, None
             await trio.to_thread.run_sync(quotas.set_limit, subvolume, limit_bytes)
 
@@ -161,7 +165,7 @@ class StoragePool:
         if not self.exists:
             await self._needed.wait()
 
-    def note_change(self) -> None:
+    def mark_changed(self) -> None:
         self.changed.set()
         self.changed = trio.Event()
 
@@ -169,19 +173,19 @@ class StoragePool:
         """Mount an existing pool, and grow it ahead of need. Without a pool, wait until one is needed."""
         await self.wait_until_used()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keep_quotas)
-            nursery.start_soon(self._keep_balance)
-            await self._keep_room()
+            nursery.start_soon(self._quota_loop)
+            nursery.start_soon(self._balance_loop)
+            await self._maintain_free_space()
 
-    async def _keep_room(self) -> None:
+    async def _maintain_free_space(self) -> None:
         last_error, allocated, upkeep_at_s, hurry_until_s = "", 0, float("-inf"), float("-inf")
         while True:
             now_s = trio.current_time()
             if is_upkeep := now_s >= upkeep_at_s:
-                upkeep_at_s = now_s + _UPKEEP_S
+                upkeep_at_s = now_s + _MAINTENANCE_INTERVAL_S
             try:
                 await self.open()
-                self._note_failure(_READ_ONLY if os.statvfs(self.root).f_flag & os.ST_RDONLY else "")
+                self._record_failure(_READ_ONLY if os.statvfs(self.root).f_flag & os.ST_RDONLY else "")
                 await self._grow(0, fill_holes=is_upkeep)
                 # Writes to the page cache can use up the free space in less than a second.
                 before, allocated = allocated, btrfs.count_allocated(self.root)
@@ -194,10 +198,10 @@ class StoragePool:
                 if str(error) != last_error:
                     log.warning("pool_not_grown", reason=str(error))
                 last_error = str(error)
-                note_problem("pool_not_grown", last_error)
+                record_problem("pool_not_grown", last_error)
             await trio.sleep(CHECK_S / 10 if trio.current_time() < hurry_until_s else CHECK_S)
 
-    async def _keep_balance(self) -> None:
+    async def _balance_loop(self) -> None:
         while True:
             await self._cramped.wait()
             try:
@@ -206,12 +210,12 @@ class StoragePool:
                 log.warning("pool_not_balanced", reason=str(error))
             else:
                 log.info("pool_balanced")
-            await trio.sleep(_UPKEEP_S)
+            await trio.sleep(_MAINTENANCE_INTERVAL_S)
             self._cramped = trio.Event()
 
-    async def _keep_quotas(self) -> None:
+    async def _quota_loop(self) -> None:
         while True:
-            await trio.sleep(_UPKEEP_S)
+            await trio.sleep(_MAINTENANCE_INTERVAL_S)
             if self.is_open and not self._failure:
                 # If the disk itself is btrfs, other programs may need the quotas.
                 maintain = partial(quotas.maintain, self.root, may_disable=self.file.exists())
@@ -220,10 +224,10 @@ class StoragePool:
                         await trio.to_thread.run_sync(maintain)
                 except OSError as error:
                     log.warning("pool_quotas_not_maintained", reason=str(error))
-                    note_problem("pool_quotas_not_maintained", str(error), again_s=_UPKEEP_S)
+                    record_problem("pool_quotas_not_maintained", str(error), again_s=_MAINTENANCE_INTERVAL_S)
 
     async def _try_to_open(self) -> None:
-        failure = support.examine(self.directory, self._docker_host).problem
+        failure = support.detect_support(self.directory, self._docker_host).problem
         # A database must start even if somebody has removed btrfs-progs.
         if not failure or self.exists:
             try:
@@ -235,14 +239,14 @@ class StoragePool:
                 failure = failure or (f"{error.filename}: {reason}" if error.filename else reason)
         if failure:
             self._retry_at_s = trio.current_time() + RETRY_S
-        self._note_failure(failure)
+        self._record_failure(failure)
 
-    def _note_failure(self, failure: str) -> None:
+    def _record_failure(self, failure: str) -> None:
         if failure != self._failure:
             if failure:
                 log.warning("pool_unavailable", reason=failure)
             self._failure = failure
-            self.note_change()
+            self.mark_changed()
 
     def _open(self) -> int:
         """Create or mount the pool, and return the device ID of its directories."""
@@ -269,7 +273,7 @@ class StoragePool:
             # This happens after a pool is copied from a btrfs disk. A new pool would hide these files.
             raise OSError(errno.ENOTEMPTY, f"has files, but is not btrfs, and has no {place.FILE}", str(self.root))
         size = self._growth.choose_size(0, disks.measure(self.directory), free_bytes=0)
-        if size < SMALLEST_BYTES:
+        if size < MIN_POOL_BYTES:
             raise OSError(errno.ENOSPC, "the disk has too little free space for a pool", str(self.directory))
         image.create(self.file, size)
         sync_directory(self.directory.parent)
@@ -278,7 +282,7 @@ class StoragePool:
     def _enforce_limits(self, pool_bytes: int) -> None:
         """Apply the deferred size limits that a pool of `pool_bytes` could reach. Failures are only logged."""
         for subvolume, limit_bytes in list(self._distant_limits.items()):
-            if not _is_distant(limit_bytes, pool_bytes):
+            if not _is_limit_unreachable(limit_bytes, pool_bytes):
                 del self._distant_limits[subvolume]
                 try:
                     if subvolume.exists():
@@ -303,11 +307,11 @@ class StoragePool:
                     await trio.to_thread.run_sync(image.grow, self.file, self.root, wanted)
             if wanted > size:
                 log.info("pool_grown", size_bytes=wanted)
-            elif balance.is_due(size, unallocated_bytes=free, free_bytes=inside.free):
+            elif balance.is_balance_due(size, unallocated_bytes=free, free_bytes=inside.free):
                 self._cramped.set()
 
 
-def _is_distant(limit_bytes: int, pool_bytes: int) -> bool:
+def _is_limit_unreachable(limit_bytes: int, pool_bytes: int) -> bool:
     """Return whether a volume would stay below its limit and its alert threshold even if it filled the pool."""
     return pool_bytes <= 0.8 * limit_bytes
 

@@ -34,18 +34,18 @@ class Support(Struct, frozen=True):
     problem: str = ""
 
 
-def examine(directory: Path, docker_host: str) -> Support:
+def detect_support(directory: Path, docker_host: str) -> Support:
     """Return which kind of pool `directory` has or would get, or why it cannot have one.
 
     `docker_host` is "" for the process engine. An unresponsive engine does not count as a problem with the pool.
     """
     try:
-        return _examine(directory, docker_host)
+        return _detect_support(directory, docker_host)
     except OSError as error:
         return Support(problem=f"this machine cannot be examined: {error}")
 
 
-def _examine(directory: Path, docker_host: str) -> Support:
+def _detect_support(directory: Path, docker_host: str) -> Support:
     if docker_host and not docker_host.startswith("unix://"):
         return Support(problem="the container engine is reached over the network, and would not see the pool")
     if not _may_mount():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from api.auth.lockout import FORGET_S, MAX_KEYS, Lockout
+from api.auth.lockout import FAILURE_TTL_S, MAX_KEYS, Lockout
 
 
 def test_each_failure_after_the_free_ones_doubles_the_wait() -> None:
@@ -41,8 +41,8 @@ def test_a_successful_login_or_a_long_pause_resets_the_failures() -> None:
     assert lockout.wait_s("admin", "10.0.0.1", 100.0) == 0
     for _ in range(10):
         lockout.failed("olga", "10.0.0.9", 100.0)
-    lockout.failed("olga", "10.0.0.9", 101.0 + FORGET_S)
-    assert lockout.wait_s("olga", "10.0.0.9", 101.0 + FORGET_S) == 0
+    lockout.failed("olga", "10.0.0.9", 101.0 + FAILURE_TTL_S)
+    assert lockout.wait_s("olga", "10.0.0.9", 101.0 + FAILURE_TTL_S) == 0
 
 
 def test_memory_is_bounded() -> None:

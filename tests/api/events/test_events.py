@@ -14,7 +14,7 @@ from api.events.feed import Feed, Filter
 from api.events.sse import EventBody
 from api.events.websocket import TOO_SLOW
 from api.events.websocket import run as run_socket
-from api.http.closing import Closing
+from api.http.closing import ShutdownSignal
 from api.http.errors import InvalidRequest
 from consensus.model.event import EventType
 from consensus.replica.events import EventLog
@@ -122,7 +122,7 @@ async def test_resuming_after_any_event_neither_skips_nor_repeats_events(world: 
 async def test_sse_and_websocket_send_the_same_events(world: Any, admin: Any) -> None:
     await world.deploy(replicas=2)
     expected = await collect(Feed(world.fsm, since="e1.0.0", wanted=ALL))
-    sink, closing = Sink(), Closing()
+    sink, closing = Sink(), ShutdownSignal()
     with trio.move_on_after(0.2):
         await run_socket(
             sink,
@@ -196,7 +196,9 @@ async def test_a_client_that_is_too_slow_is_closed_with_its_own_code(world: Any)
         async with trio.open_nursery() as nursery:
 
             async def run() -> None:
-                await run_socket(sink, feed, Closing(), world.cluster, heartbeat_s=15, still_allowed=lambda: True)
+                await run_socket(
+                    sink, feed, ShutdownSignal(), world.cluster, heartbeat_s=15, still_allowed=lambda: True
+                )
 
             nursery.start_soon(run)
             await trio.testing.wait_all_tasks_blocked()
@@ -212,7 +214,7 @@ async def test_expired_credentials_close_the_socket(world: Any) -> None:
     sink = Sink()
     feed = Feed(world.fsm, since=None, wanted=ALL)
     with trio.fail_after(5):
-        await run_socket(sink, feed, Closing(), world.cluster, heartbeat_s=0.05, still_allowed=lambda: False)
+        await run_socket(sink, feed, ShutdownSignal(), world.cluster, heartbeat_s=0.05, still_allowed=lambda: False)
     assert sink.closed is not None
     assert sink.closed[0] == 4401
 
@@ -221,7 +223,7 @@ async def test_sse_heartbeats_carry_the_position(world: Any) -> None:
     """A client whose filter matches no event must still be able to resume."""
     wanted = Filter.of(world.fsm.state, EVERYWHERE, ("alert_created",), ())
     feed = Feed(world.fsm, since=None, wanted=wanted)
-    body = EventBody(feed, Closing(), world.cluster, heartbeat_s=0.05, still_allowed=lambda: True)
+    body = EventBody(feed, ShutdownSignal(), world.cluster, heartbeat_s=0.05, still_allowed=lambda: True)
     with trio.fail_after(5):
         start = await body.__anext__()
         await world.deploy(replicas=1)
@@ -233,7 +235,7 @@ async def test_sse_heartbeats_carry_the_position(world: Any) -> None:
 
 
 async def test_an_idle_feed_costs_nothing_and_shutdown_wakes_it(world: Any) -> None:
-    sink, closing = Sink(), Closing()
+    sink, closing = Sink(), ShutdownSignal()
     feed = Feed(world.fsm, since=None, wanted=ALL)
     with trio.fail_after(5):
         async with trio.open_nursery() as nursery:

@@ -13,7 +13,7 @@ from quart.testing.connections import WebsocketResponseError
 from api.catalog import all_routes, all_sockets
 from api.events.feed import Feed, Filter
 from api.events.sse import EventBody
-from api.http.closing import Closing
+from api.http.closing import ShutdownSignal
 from api.http.request import Request
 from consensus.log.errors import Unavailable
 from consensus.rights.reach import EVERYWHERE
@@ -81,7 +81,7 @@ async def test_a_stream_signals_the_loss_of_the_leader(route, monkeypatch) -> No
 
 async def test_neither_filtered_events_nor_an_election_disturb_heartbeats(world, mock_clock) -> None:
     feed = Feed(world.fsm, since=None, wanted=Filter(EVERYWHERE, frozenset({"alert_created"})))
-    body = EventBody(feed, Closing(), world.cluster, heartbeat_s=15, still_allowed=lambda: True)
+    body = EventBody(feed, ShutdownSignal(), world.cluster, heartbeat_s=15, still_allowed=lambda: True)
     await anext(body)
     lose_leader(world, for_s=2)
     mock_clock.autojump_threshold = 0

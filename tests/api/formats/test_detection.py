@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from api.formats.compose import reading
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.readings import take_builds
+from api.formats.compose.readings import extract_builds
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.formats import detect_format
 from api.formats.detection.generation import generate_project
@@ -22,7 +22,7 @@ from consensus.model.build_settings import BuildSettings
 from consensus.model.stack_build import StackBuild
 from hivemind.deploying.build_context import read_context
 from hivemind.deploying.project_files import read_project
-from runtime.builds.base_images import base_images, find_obstacle, list_context_sources
+from runtime.builds.base_images import base_images, explain_forbidden_dockerfile, list_context_sources
 
 SAVED_AS = {
     "utf-8": str.encode,
@@ -82,7 +82,7 @@ def check_layers(folder, install, lock):
     assert not lock or lock in copied, text
     assert "USER 1000:1000" in before
     assert "USER 1000:1000" in text.rpartition("\nFROM ")[2]
-    assert find_obstacle(text, {}) == ""
+    assert explain_forbidden_dockerfile(text, {}) == ""
     return text
 
 
@@ -320,7 +320,7 @@ def test_builds_get_plain_variables_after_the_installation_and_no_secret_ones(ma
     files = ComposeFiles(file=generate(folder).compose)
     for name, arguments in (("VITE_NEW", {"VITE_NEW": "1"}), ("OTHER", {})):
         document = reading.read_project("shop", files, stack_variables={name: "1"}).compose
-        assert take_builds("shop", document, {name: "1"}) == {"web": arguments}
+        assert extract_builds("shop", document, {name: "1"}) == {"web": arguments}
         assert document["services"]["web"]["environment"][name] == "1"
 
 

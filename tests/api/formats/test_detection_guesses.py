@@ -15,7 +15,7 @@ from api.formats.detection.generation import describe_env_file, generate_project
 from consensus.model.build_settings import BuildSettings
 from consensus.model.stack_build import StackBuild
 from hivemind.deploying.events import DeployWarning
-from hivemind.deploying.project_files import Application, read_project
+from hivemind.deploying.project_files import ApplicationOptions, read_project
 from runtime.builds.base_images import base_images, list_context_sources, list_instructions
 from tests.api.formats.test_detection import DJANGO, FASTAPI, PROJECT, SERVER, generate, load, make, package
 
@@ -212,7 +212,7 @@ def read_warnings(folder, monkeypatch, **choice):
     monkeypatch.chdir(folder)
     events = []
     project, _ = read_project(
-        "shop", [], [], [], report=events.append, environment={}, application=Application(**choice)
+        "shop", [], [], [], report=events.append, environment={}, application=ApplicationOptions(**choice)
     )
     return list(project.document["services"]), " ".join(str(each) for each in events if isinstance(each, DeployWarning))
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from api.catalog import all_routes
-from api.interfaces.reboots import CHECK_REBOOT, RebootObstacles
+from api.interfaces.reboots import CHECK_REBOOT, RebootBlockers
 from api.resources.route import Route
 from consensus.log.features import LEVEL
 from consensus.queries.reboots import find_running_reboot
@@ -141,8 +141,8 @@ async def lack(word: str, request: ValidRequest) -> dict[str, str]:
 async def repeat(request: ValidRequest) -> dict[str, str]:
     await request.send()
 
-    async def report_reboot(node_id: str, nodes: list[str]) -> RebootObstacles:
-        return RebootObstacles(["a reboot is in progress"] if find_running_reboot(request.world.fsm.state) else [], [])
+    async def report_reboot(node_id: str, nodes: list[str]) -> RebootBlockers:
+        return RebootBlockers(["a reboot is in progress"] if find_running_reboot(request.world.fsm.state) else [], [])
 
     request.world.nodes.handlers[CHECK_REBOOT] = report_reboot
     return {}

@@ -29,7 +29,7 @@ from consensus.model.stack_contents import StackContents, seal_contents
 from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
 from consensus.model.strategy import RollingUpdate
 from consensus.outcomes import Refusal
-from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.drain import measure_drain_progress
 from consensus.queries.operations import list_node_conflicts
 from consensus.queries.restore_progress import SYSTEM
@@ -252,7 +252,7 @@ def stop_for_move(site):
 
 def hold_data(site):
     problem = Problem(Severity.CRITICAL, "app/db", "")
-    send(site, *match_alert(site.state, AlertKind.DATA_OUTSIDE_VOLUME, "db", problem, 0.0))
+    send(site, *reconcile_alert(site.state, AlertKind.DATA_OUTSIDE_VOLUME, "db", problem, 0.0))
 
 
 STAGES = {

@@ -12,7 +12,7 @@ from consensus.model.address import FloatingAddress, parse_address
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.event import EventPosition
 from consensus.queries.addresses import list_candidates
-from consensus.queries.node_addresses import is_of_node
+from consensus.queries.node_addresses import is_node_address
 from tests.consensus.making import Feed
 
 AWS = CloudProvider(name="aws", provider_type="aws", region="eu-west-1")
@@ -91,6 +91,6 @@ def test_an_address_at_a_provider_keeps_the_provider_and_forgets_a_removed_node(
 
 
 def test_a_floating_address_counts_as_an_address_of_a_node(feed):
-    assert not is_of_node(feed.state, "192.0.2.1")
+    assert not is_node_address(feed.state, "192.0.2.1")
     feed.accepted(create("192.0.2.1"))
-    assert is_of_node(feed.state, "192.0.2.1")
+    assert is_node_address(feed.state, "192.0.2.1")

@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from consensus import commands as c
-from consensus.apply.slots import free_slots, surplus, usefulness, wanted_by_slot
+from consensus.apply.slots import desired_tasks_by_slot, free_slots, surplus, usefulness
 from consensus.log.features import BOUND_CREDENTIALS, LEVEL
 from consensus.model.alert import Alert, Severity
 from consensus.model.app_spec import AppSpec, Port
@@ -200,7 +200,7 @@ class TestSlots:
             )
             for i in range(16)
         ]
-        slots = wanted_by_slot(tasks)
+        slots = desired_tasks_by_slot(tasks)
         for replicas in range(len(slots) + 2):
             rest, expected = dict(slots), list[Task]()
             while len(rest) > replicas:

@@ -25,7 +25,7 @@ from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_step import PipelineStep
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Simple
-from consensus.queries.namespaces import check_reach
+from consensus.queries.namespaces import check_scope
 from tests.consensus.making import Feed
 
 ONE, TWO = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"
@@ -142,6 +142,6 @@ def test_new_holders_replace_the_old_ones() -> None:
 def test_permissions_are_those_of_the_namespace() -> None:
     reach = Reach("apps:create", ("shop",))
     pushes = {name: PushImage(namespace=name, image="web", version=_version(ONE)) for name in ("shop", "default")}
-    assert check_reach(Feed().state, pushes["shop"], reach) is None
-    assert check_reach(Feed().state, pushes["default"], reach) is not None
-    assert check_reach(Feed().state, RemoveImageName(namespace="default", image="web"), reach) is not None
+    assert check_scope(Feed().state, pushes["shop"], reach) is None
+    assert check_scope(Feed().state, pushes["default"], reach) is not None
+    assert check_scope(Feed().state, RemoveImageName(namespace="default", image="web"), reach) is not None

@@ -23,7 +23,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import Promotion, StoragePoolReport, VolumePolicy
 from consensus.outcomes import Refusal
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import find_confirmer, find_present_data, find_stream, must_announce_start
+from consensus.queries.databases import find_present_data, find_stream, find_synchronous_node, must_announce_start
 from consensus.queries.followed_apps import awaits_restart
 from consensus.queries.undo import find_undo
 from consensus.queries.volume_groups import find_group
@@ -57,7 +57,7 @@ class Site(Feed):
 
     @property
     def confirmer(self):
-        return find_confirmer(self.state, self.row)
+        return find_synchronous_node(self.state, self.row)
 
     @property
     def runs(self):

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.apply.deployment import WAITING
+from consensus.apply.deployment import MAX_PENDING_DEPLOYMENTS
 from consensus.log.features import LEVEL
 from consensus.model.app import App, Standby
 from consensus.model.app_spec import Port
@@ -56,7 +56,9 @@ def test_the_oldest_deployment_that_was_never_executed_is_dropped_for_newer_ones
     feed = feed_with()
     feed.accepted(c.DeployApp(spec("other")))
     other = recorded(feed(c.CreateDeployment("other", Change(image="new"))))
-    first, *rest = (recorded(feed(c.CreateDeployment("web", Change(image="new")))) for _ in range(WAITING + 1))
+    first, *rest = (
+        recorded(feed(c.CreateDeployment("web", Change(image="new")))) for _ in range(MAX_PENDING_DEPLOYMENTS + 1)
+    )
     assert of(feed, first).status is DeploymentStatus.ROLLED_BACK
     assert of(feed, first).message == "never executed, and 20 newer ones wait"
     assert {of(feed, waiting).status for waiting in (other, *rest)} == {DeploymentStatus.PENDING}
@@ -71,7 +73,7 @@ def test_the_oldest_deployment_that_was_never_executed_is_dropped_for_newer_ones
 
 def test_waiting_deployments_do_not_displace_ended_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client that waits for a deployment's end must still find the deployment after it has ended."""
-    monkeypatch.setattr("consensus.apply.draft.REMEMBERED_DEPLOYMENTS", 2)
+    monkeypatch.setattr("consensus.apply.draft.MAX_FINISHED_DEPLOYMENTS", 2)
     feed = feed_with()
     waiting = [recorded(feed(c.CreateDeployment("web", Change(image="new")))) for _ in range(6)]
     for deployment_id in waiting[:3]:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from consensus import commands as c
-from consensus.apply.app import TASKS_AT_ONCE
+from consensus.apply.app import MAX_TASKS_PER_COMMAND
 from consensus.outcomes import Deployed, Scaled
 from hivemind.orchestrator import replicas
 from hivemind.orchestrator.batches import TASKS_PER_COMMAND
@@ -39,8 +39,8 @@ def test_many_replicas_are_created_scaled_and_deleted_in_slices() -> None:
     feed.add_nodes(1)
     outcome = feed(c.DeployApp(spec("web", MANY)))
     assert isinstance(outcome, Deployed)
-    assert len(outcome.task_ids) == len(wanted(feed)) == TASKS_AT_ONCE
-    assert finish(feed) == in_slices(MANY - TASKS_AT_ONCE)
+    assert len(outcome.task_ids) == len(wanted(feed)) == MAX_TASKS_PER_COMMAND
+    assert finish(feed) == in_slices(MANY - MAX_TASKS_PER_COMMAND)
     assert wanted(feed) == list(range(1, MANY + 1))
     outcome = feed(c.ScaleApp("web", 0))
     assert isinstance(outcome, Scaled)
@@ -51,6 +51,6 @@ def test_many_replicas_are_created_scaled_and_deleted_in_slices() -> None:
     assert finish(feed) == in_slices(MANY)
     feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1") for task in feed.tasks()]))
     feed.accepted(c.DeleteApp("web"))
-    assert len(wanted(feed)) == MANY - TASKS_AT_ONCE
-    assert finish(feed) == in_slices(MANY - TASKS_AT_ONCE)
+    assert len(wanted(feed)) == MANY - MAX_TASKS_PER_COMMAND
+    assert finish(feed) == in_slices(MANY - MAX_TASKS_PER_COMMAND)
     assert wanted(feed) == []

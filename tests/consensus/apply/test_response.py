@@ -25,7 +25,7 @@ def test_a_claim_is_exclusive_and_the_first_response_wins() -> None:
 
 @pytest.mark.parametrize(("size", "kept"), [(10, "5678"), (2000, "78")])
 def test_the_oldest_rows_are_evicted(monkeypatch: pytest.MonkeyPatch, size: int, kept: str) -> None:
-    monkeypatch.setattr(response, "MAX_ONCE", 8)
+    monkeypatch.setattr(response, "MAX_IDEMPOTENCY_KEYS", 8)
     monkeypatch.setattr(response, "MAX_LARGE_BYTES", 5000)
     feed = Feed()
     for number in range(9):

@@ -56,10 +56,10 @@ def test_the_replicas_of_each_revision_at_each_step(
 @given(st.lists(st.integers(1, 100), min_size=1, max_size=8), st.integers(0, 40))
 def test_every_variant_and_the_old_revision_have_a_replica_if_possible(percentages: list[int], more: int) -> None:
     strategy = _variants(*(max(1, percent // len(percentages)) for percent in percentages))
-    feed = feed_with(strategy.least_replicas + more)
+    feed = feed_with(strategy.min_replicas + more)
     counts = _shares(feed, begin(feed, strategy))
-    assert sum(counts) == strategy.least_replicas + more
-    assert len(counts) == strategy.least_replicas
+    assert sum(counts) == strategy.min_replicas + more
+    assert len(counts) == strategy.min_replicas
 
 
 def test_an_ab_test_with_too_few_replicas_is_refused() -> None:

@@ -20,7 +20,7 @@ from consensus.model.network import OverlayMode
 from consensus.model.origin import Origin
 from consensus.model.run import JobRunStatus
 from consensus.model.strategy import BlueGreen, RollingUpdate
-from consensus.model.tenant import Defaults, Quotas, Tenant, excess
+from consensus.model.tenant import Defaults, Quotas, Tenant, describe_exceeded_quotas
 from consensus.model.volume import Volume
 from consensus.outcomes import Done, Refusal, RefusalCode
 from consensus.replica.state_machine import StateMachine
@@ -192,7 +192,7 @@ def test_no_accepted_growth_exceeds_a_quota(seed: int, steps: int) -> None:
             old = before.tenants.get(known.id)
             if old is not None and old.namespaces == known.namespaces:
                 used, uses = use_of_tenant(before, known), use_of_tenant(feed.state, known)
-                assert not excess(used, uses, known.resource_quotas)
+                assert not describe_exceeded_quotas(used, uses, known.resource_quotas)
 
 
 def test_the_state_after_a_snapshot_has_the_same_use() -> None:

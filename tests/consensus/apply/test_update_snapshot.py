@@ -24,7 +24,7 @@ from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from consensus.outcomes import Refusal
 from consensus.queries.mirror_quota import count_tenant_use
 from consensus.queries.update_snapshots import get_snapshot_limit, list_awaited_snapshots, list_update_snapshots
-from hivemind.cloud.pools.spare import volumes_on
+from hivemind.cloud.pools.spare import describe_volumes_at_risk
 from tests.consensus.making import ADMIN, Feed, spec
 
 KEEP = "volumes.update_snapshots"
@@ -179,9 +179,9 @@ def test_apps_that_share_a_volume_do_not_push_out_each_other_s_snapshots():
 
 def test_automatic_snapshots_count_in_no_quota_and_keep_no_machine():
     site = Site()
-    before, holds = site.state.use_by_namespace["default"], volumes_on(site.state, "n1")
+    before, holds = site.state.use_by_namespace["default"], describe_volumes_at_risk(site.state, "n1")
     site.update()
-    assert (site.state.use_by_namespace["default"], volumes_on(site.state, "n1")) == (before, holds)
+    assert (site.state.use_by_namespace["default"], describe_volumes_at_risk(site.state, "n1")) == (before, holds)
 
 
 def use_snapshot(way, name):

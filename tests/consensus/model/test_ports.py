@@ -9,7 +9,7 @@ import pytest
 from consensus.model.app_spec import Port
 from consensus.model.health_check import HealthCheck, HttpProbe, LifecycleAction, TcpProbe
 from consensus.model.side_container import SideContainer
-from runtime.tasks.port_names import numbered
+from runtime.tasks.port_names import resolve_port_names
 from tests.consensus.making import spec
 
 ALREADY = "80/tcp of service 'web' leads to port 8080"
@@ -57,7 +57,10 @@ def test_checks_name_their_ports() -> None:
     proxy = SideContainer(name="proxy", image="i", readiness_check=by_name)
     given = spec(ports=ports, health_check=by_name, sidecars=[proxy], pre_stop=LifecycleAction(command="sync"))
     assert not list(given.problems())
-    assert (numbered(given).health_check, numbered(given).sidecars[0].readiness_check) == (by_number, by_number)
-    assert numbered(given).pre_stop == given.pre_stop
+    assert (resolve_port_names(given).health_check, resolve_port_names(given).sidecars[0].readiness_check) == (
+        by_number,
+        by_number,
+    )
+    assert resolve_port_names(given).pre_stop == given.pre_stop
     unknown = spec(ports=ports, startup_check=HealthCheck(tcp=TcpProbe(port="dns")))
     assert list(unknown.problems()) == [("startup_check.tcp.port", "expected a number or one of http, got 'dns'")]

@@ -4,7 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant, amount
+from consensus.model.strategy import (
+    ABTesting,
+    BlueGreen,
+    Canary,
+    RollingUpdate,
+    Simple,
+    Strategy,
+    Variant,
+    resolve_replica_count,
+)
 
 TWO_ALIKE = [Variant(image="a", percentage=6, name="b"), Variant(image="b", percentage=6)]
 
@@ -41,7 +50,11 @@ def test_an_invalid_strategy_is_reported_with_its_field(strategy: Strategy, fiel
 
 
 def test_amounts() -> None:
-    assert [amount("25%", 10, up=True), amount("25%", 10, up=False), amount(3, 10, up=True)] == [3, 2, 3]
+    assert [
+        resolve_replica_count("25%", 10, up=True),
+        resolve_replica_count("25%", 10, up=False),
+        resolve_replica_count(3, 10, up=True),
+    ] == [3, 2, 3]
     assert Canary(percentage=20, steps=3).percentages == [20, 60, 100]
     assert Canary().percentages == [10, 100]
 

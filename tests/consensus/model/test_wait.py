@@ -32,17 +32,17 @@ def test_messages_equal_those_of_released_versions(wait: Wait, message: str) -> 
 @pytest.mark.parametrize(("wait", "message"), RELEASED_MESSAGES)
 def test_a_waiting_task_does_not_lack_a_place(wait: Wait, message: str) -> None:
     stored = replace(PENDING, placement_message=message)
-    assert not stored.lacks_place
+    assert not stored.is_unschedulable
     assert type(stored.wait) is type(wait)
     typed = msgspec.msgpack.decode(msgspec.msgpack.encode(replace(stored, waits_for=wait)), type=Task)
-    assert (typed.wait, typed.lacks_place) == (wait, False)
+    assert (typed.wait, typed.is_unschedulable) == (wait, False)
 
 
 def test_other_messages_mean_that_no_node_has_a_place_for_the_task() -> None:
     assert read_wait(NO_ROOM) is None
-    assert replace(PENDING, placement_message=NO_ROOM).lacks_place
-    assert not PENDING.lacks_place
-    assert not replace(PENDING, placement_message=NO_ROOM, node_id="n1").lacks_place
+    assert replace(PENDING, placement_message=NO_ROOM).is_unschedulable
+    assert not PENDING.is_unschedulable
+    assert not replace(PENDING, placement_message=NO_ROOM, node_id="n1").is_unschedulable
 
 
 @pytest.mark.parametrize("waits_for", [AwaitsWriter("pg.1.a"), None])

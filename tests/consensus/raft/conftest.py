@@ -195,7 +195,7 @@ class Cluster:
 
     async def join(self, node_id: str, voters: list[str]) -> RaftNode:
         self.members[node_id] = Member(self, node_id)
-        return await self.members[node_id].start(lambda node: node.learn(voters))
+        return await self.members[node_id].start(lambda node: node.join_as_learner(voters))
 
     async def leader(self, among: set[str] | None = None) -> RaftNode:
         """Wait for one leader that the others of `among` follow."""

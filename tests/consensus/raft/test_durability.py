@@ -112,7 +112,7 @@ async def test_each_flush_is_reported_once_whether_or_not_the_loop_blocks():
     with trio.fail_after(60):
         for flush in flushes:
             news = trio.Event()
-            if (result := thread.run_briefly(flush, 0.0006)) is not None:
+            if (result := thread.run_blocking(flush, 0.0006)) is not None:
                 assert result == (flush, None)
                 returned.append(flush)
             else:
@@ -125,7 +125,7 @@ async def test_each_flush_is_reported_once_whether_or_not_the_loop_blocks():
 async def test_the_loop_does_not_block_soon_after_a_slow_flush(cluster, monkeypatch):
     node = await cluster.found("a")
     await cluster.leader()
-    waits, real, waited = [], FlushThread.run_briefly, threading.Event()
+    waits, real, waited = [], FlushThread.run_blocking, threading.Event()
 
     def wait(self, flush, patience_s):
         ended = real(self, flush, patience_s)
@@ -133,8 +133,8 @@ async def test_the_loop_does_not_block_soon_after_a_slow_flush(cluster, monkeypa
         waited.set()
         return ended
 
-    monkeypatch.setattr(FlushThread, "run_briefly", wait)
-    monkeypatch.setattr(durability, "_SLOW_FOR_S", 60.0)
+    monkeypatch.setattr(FlushThread, "run_blocking", wait)
+    monkeypatch.setattr(durability, "_BLOCKING_FLUSH_BACKOFF_S", 60.0)
     node._core.durability._impatient_until_s = 0.0
     sync = type(node._storage.journal._segments).sync
     monkeypatch.setattr(type(node._storage.journal._segments), "sync", lambda self: (waited.wait(20), sync(self)))

@@ -16,7 +16,7 @@ from pysyncobj.version import VERSION
 from consensus.raft import RaftConfig
 from consensus.raft.codec import PlainCodec
 from consensus.raft.core import Core
-from consensus.raft.library import PINNED_VERSION, Library, install_codec_and_journal
+from consensus.raft.library import PINNED_VERSION, SyncObjBase, install_codec_and_journal
 
 OVERRIDDEN = {
     "_applyCommand": "(self, command, callback, commandType=None)",
@@ -64,7 +64,7 @@ def test_every_private_method_that_we_override_exists(bench):
 
 
 def test_private_fields_exist(bench):
-    for name in Library.__annotations__:
+    for name in SyncObjBase.__annotations__:
         if name.startswith("_SyncObj__"):
             assert hasattr(bench.core, name), f"PySyncObj has no {name} any more"
 

@@ -205,7 +205,7 @@ def test_the_votes_file_is_compatible_in_both_directions(tmp_path):
     write_sealed(path, b"HMVOTES1", [msgspec.msgpack.encode(Earlier(7, "b"))])
     file = load_votes(path)
     assert (file.votes, file.segment) == (Votes(7, "b"), 0)
-    file.keep_segment(3)
+    file.save_segment_number(3)
     file.keep(Votes(8, None))
     assert load_votes(path).segment == 3
     assert msgspec.msgpack.decode(read_sealed(path, b"HMVOTES1"), type=Earlier) == Earlier(8, None)

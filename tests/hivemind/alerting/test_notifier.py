@@ -19,7 +19,7 @@ from consensus.model.alert_receiver import AlertmanagerTarget, AlertReceiver, He
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Committed
 from hivemind.alerting.notice import Notice
-from hivemind.alerting.notifier import AlertNotifier, Pace
+from hivemind.alerting.notifier import AlertNotifier, NotificationTiming
 from hivemind.exports.delivery import TargetAway
 from tests.consensus.making import Feed
 from tests.sim.orchestrator_world import Leadership
@@ -83,7 +83,7 @@ class World:
             self,  # type: ignore[arg-type]
             rng=random.Random(1),
             now_s=self.now_s,
-            pace=Pace(),
+            pace=NotificationTiming(),
         )
 
     async def lead(self, seconds: float, during: Callable[[], Any] = lambda: None) -> None:

@@ -32,7 +32,7 @@ from hivemind.alerting import messages
 from hivemind.alerting.notice import Notice
 from hivemind.alerting.senders import Senders
 from runtime.registry.http import serve_connection
-from runtime.registry.messages import RegistryAnswer, RegistryRequest
+from runtime.registry.messages import RegistryRequest, RegistryResponse
 from runtime.user_urls import UserUrls
 from tests.hivemind.alerting.test_notifier import BEGIN_S, alert
 from tests.support.git_server import write_certificate
@@ -50,10 +50,10 @@ class Target:
         self.status = 200
         self.got: list[tuple[str, str, Any]] = []
 
-    async def handle(self, request: RegistryRequest) -> RegistryAnswer:
+    async def handle(self, request: RegistryRequest) -> RegistryResponse:
         body = json.loads(b"".join([piece async for piece in request.body]) or "null")
         self.got.append((request.path, request.headers.get("authorization", ""), body))
-        return RegistryAnswer(status=self.status, headers={"Content-Length": "4"}, body=b"no\n\n")
+        return RegistryResponse(status=self.status, headers={"Content-Length": "4"}, body=b"no\n\n")
 
 
 @pytest.fixture
@@ -113,7 +113,7 @@ async def test_slack(target: Target) -> None:
 
 
 def test_long_messages_to_slack_are_cut() -> None:
-    text = messages.slack(Notice([alert(f"<n{number}>") for number in range(30)], [], []))["text"]
+    text = messages.format_slack(Notice([alert(f"<n{number}>") for number in range(30)], [], []))["text"]
     assert text.startswith("*CRITICAL* Node &lt;n0&gt; is lost: &lt;n0&gt; does not respond\n")
     assert text.endswith("\nand 10 more: `hivemind alert ls`")
 
@@ -154,9 +154,9 @@ async def test_discord_telegram_ntfy_and_a_heartbeat(target: Target) -> None:
 @pytest.mark.parametrize("count", [1, 200])
 def test_no_message_exceeds_the_limit_of_its_service(text: str, count: int) -> None:
     notice = Notice([replace(alert("n1"), message=text * 5000)] * count, [], [])
-    assert 0 < len(messages.discord(notice)["content"].encode()) <= 2000
-    assert 0 < len(messages.telegram(notice, TelegramTarget(secret="bot", chat_id=1))["text"].encode()) <= 4096
-    assert 0 < len(messages.ntfy(notice, NtfyTarget(topic="ops"))["message"].encode()) < 4096
+    assert 0 < len(messages.format_discord(notice)["content"].encode()) <= 2000
+    assert 0 < len(messages.format_telegram(notice, TelegramTarget(secret="bot", chat_id=1))["text"].encode()) <= 4096
+    assert 0 < len(messages.format_ntfy(notice, NtfyTarget(topic="ops"))["message"].encode()) < 4096
 
 
 async def test_failures_say_why_and_keep_secrets(target: Target) -> None:

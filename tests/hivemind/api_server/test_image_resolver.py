@@ -9,7 +9,7 @@ import trio.testing
 from api.deps import ImageMissing, ImageUnresolved
 from consensus.model.image import ImageFound
 from consensus.store.state import State
-from hivemind.api_server.image_resolver import ANSWER_TIMEOUT_S, SILENCE_S, ImageResolver
+from hivemind.api_server.image_resolver import REGISTRY_COOLDOWN_S, REGISTRY_TIMEOUT_S, ImageResolver
 from runtime.engine.errors import EngineUnavailable, ImageNotFound
 from runtime.engine.registry_login import NoLogins
 from tests.runtime.fake_engine import FakeEngine
@@ -46,13 +46,13 @@ async def test_only_the_first_call_waits_for_a_silent_registry(
     began_s = trio.current_time()
     with pytest.raises(ImageUnresolved, match=r"registry quay\.io did not respond within 5 s"):
         await resolver("quay.io/web:1", "default")
-    assert trio.current_time() - began_s == pytest.approx(ANSWER_TIMEOUT_S)
+    assert trio.current_time() - began_s == pytest.approx(REGISTRY_TIMEOUT_S)
     with pytest.raises(ImageUnresolved, match="a moment ago"):
         await resolver("quay.io/other:2", "default")
-    assert trio.current_time() - began_s == pytest.approx(ANSWER_TIMEOUT_S)
+    assert trio.current_time() - began_s == pytest.approx(REGISTRY_TIMEOUT_S)
     assert engine.count("look_up") == 1
     engine.registry_s, engine.registry["web:1"] = 0.0, FOUND
     assert await resolver("web:1", "default") == FOUND
-    await trio.sleep(SILENCE_S)
+    await trio.sleep(REGISTRY_COOLDOWN_S)
     engine.registry["quay.io/web:1"] = FOUND
     assert await resolver("quay.io/web:1", "default") == FOUND

@@ -19,7 +19,7 @@ from hivemind.peer.names import certificate_name
 from runtime.peers.errors import CertificateInvalid
 
 NOW = certificate.utc_now()
-NAMES = certificate.names_of("node-1", ["127.8.8.8", "0.0.0.0"])
+NAMES = certificate.list_certificate_names("node-1", ["127.8.8.8", "0.0.0.0"])
 
 
 def make(folder: Path, ca: ClusterCA, name: str = "api") -> CertificateFiles:
@@ -78,21 +78,21 @@ def test_a_certificate_is_replaced_in_time_and_for_new_names(tmp_path: Path, ca:
     files = make(tmp_path, ca)
     pem = ca.certificate_pem
     assert files.key.stat().st_mode & 0o777 == 0o600
-    assert certificate.still_good(files, pem, NAMES, now=NOW)
-    assert not certificate.still_good(files, ClusterCA.make("c1", now_s=0).certificate_pem, NAMES, now=NOW)
-    assert not certificate.still_good(files, pem, NAMES, now=NOW + LIFETIME * 0.7)
-    assert not certificate.still_good(files, pem, (*NAMES, "other"), now=NOW)
-    assert not certificate.still_good(CertificateFiles(tmp_path / "x", tmp_path / "y"), pem, NAMES, now=NOW)
+    assert certificate.is_certificate_current(files, pem, NAMES, now=NOW)
+    assert not certificate.is_certificate_current(files, ClusterCA.make("c1", now_s=0).certificate_pem, NAMES, now=NOW)
+    assert not certificate.is_certificate_current(files, pem, NAMES, now=NOW + LIFETIME * 0.7)
+    assert not certificate.is_certificate_current(files, pem, (*NAMES, "other"), now=NOW)
+    assert not certificate.is_certificate_current(CertificateFiles(tmp_path / "x", tmp_path / "y"), pem, NAMES, now=NOW)
 
 
 def test_a_renewal_keeps_the_key_that_install_commands_pin(tmp_path: Path, ca: ClusterCA) -> None:
     files = make(tmp_path, ca)
     pin, later = certificate.public_key_pin(files.certificate), NOW + LIFETIME * 0.7
     certificate.write(files, ca, NAMES, now=later)
-    assert certificate.still_good(files, ca.certificate_pem, NAMES, now=later)
+    assert certificate.is_certificate_current(files, ca.certificate_pem, NAMES, now=later)
     assert certificate.public_key_pin(files.certificate) == pin
     files.key.write_text("damaged")
-    assert not certificate.still_good(files, ca.certificate_pem, NAMES, now=later)
+    assert not certificate.is_certificate_current(files, ca.certificate_pem, NAMES, now=later)
 
 
 def test_clients_that_pin_the_ca_get_its_certificate_beside_one_of_the_operator(tmp_path: Path, ca: ClusterCA) -> None:
@@ -106,7 +106,7 @@ def test_clients_that_pin_the_ca_get_its_certificate_beside_one_of_the_operator(
 
 
 @pytest.mark.parametrize(
-    ("flags", "speaks_tls", "answers_plain"),
+    ("flags", "speaks_tls", "accepts_plain_http"),
     [
         ({}, True, True),
         ({"tls": "required"}, True, True),
@@ -119,7 +119,7 @@ def test_released_settings_keep_their_meaning(
     tmp_path: Path, flags: dict[str, str], speaks_tls: bool, answers_plain: bool
 ) -> None:
     config = load({"data_dir": str(tmp_path), "bind": "127.0.0.1", **flags}, {})
-    assert (config.speaks_tls, config.answers_plain) == (speaks_tls, answers_plain)
+    assert (config.speaks_tls, config.accepts_plain_http) == (speaks_tls, answers_plain)
 
 
 def test_new_files_count_for_new_connections_and_broken_ones_change_nothing(tmp_path: Path, ca: ClusterCA) -> None:

@@ -26,7 +26,7 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.key_file import KEY_FILE
 from runtime.backups.repository.repository import Repository
-from runtime.registry.digests import digest_of
+from runtime.registry.digests import compute_digest
 from runtime.volumes import sealing
 from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.dump_format import DumpPacker
@@ -91,7 +91,7 @@ class Site:
             dump = await repository.write_dump("shop", run, pieces, volume="rows")
         image, folder = generate("image")[:2000] + generate(number)[:1000], await BlobFolder.open(repository)
         async with stream(image) as pieces:
-            await folder.write_known(pieces, digest_of(image), len(image))
+            await folder.write_known(pieces, compute_digest(image), len(image))
         sync = await repository.write_record("shop", run, "sync", b"checksums")
         volumes = (
             VolumeEntry(name="files", consistency="stopped", data=files, sync_base=sync),
@@ -104,7 +104,7 @@ class Site:
             at_s=number * 60,
             number=number,
             volumes=volumes,
-            images=(digest_of(image),),
+            images=(compute_digest(image),),
         )
         if self.writes_restic:
             point, _ = await add_project(repository, point, CONTENTS)

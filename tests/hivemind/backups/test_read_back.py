@@ -16,7 +16,7 @@ from consensus.model.stack_contents import StackContents
 from consensus.queries import verify_budget
 from consensus.store.state import State
 from hivemind.backups import read_back
-from hivemind.backups.read_back import ReadBack, select_objects
+from hivemind.backups.read_back import RecoveryPointVerifier, select_objects
 from hivemind.recovery.pruning import list_expired_wal
 from runtime.backups.repository import image_blobs
 from runtime.backups.repository.errors import RepositoryDamaged
@@ -88,7 +88,7 @@ async def test_the_wal_after_a_point_is_read(tmp_path, monkeypatch, fault):
     elif fault == "deleted":
         path.unlink()
 
-    await (reader := ReadBack(repository, point)).survey(State(cluster=CLUSTER))
+    await (reader := RecoveryPointVerifier(repository, point)).survey(State(cluster=CLUSTER))
     if fault == "none":
         assert {each.name for each in chunks} < reader.sizes.keys()
         await reader.read_rest(reader.sizes)
@@ -113,7 +113,7 @@ async def test_a_damaged_image_is_found_and_the_offline_removal_spares_other_blo
     files = sorted((tmp_path / "repository").glob("*/*/layers/*"))
     assert len(files) == 3
     point = await back_up(repository, "shop", {}, images=(SavedImage(name="web:1", blobs=(new,)),))
-    await (reader := ReadBack(repository, point)).survey(State(cluster=CLUSTER))
+    await (reader := RecoveryPointVerifier(repository, point)).survey(State(cluster=CLUSTER))
     await reader.read_rest(reader.sizes)
     part = next(path for path in files if not path.suffix)
     part.write_bytes(part.read_bytes()[:-1])
@@ -132,7 +132,7 @@ async def test_the_registry_is_asked_for_the_images_that_a_point_lacks():
             each: AppSpec(name=each, image=each, pull_policy="never" if each == "local" else "missing")
             for each in images
         }
-        return read_back.ask_registries(point, StackContents(namespace="shop", apps=apps), is_in_registry)
+        return read_back.check_registry_images(point, StackContents(namespace="shop", apps=apps), is_in_registry)
 
     stored = SavedImage(name="stored", blobs=(f"sha256:{'0' * 64}",), sizes=(1,))
     point = RecoveryPoint(id="", incarnation="first", name="shop", at_s=NOW_S, images=(stored,))

@@ -17,7 +17,7 @@ from consensus.model.domain_settings import LETS_ENCRYPT, DomainSettings
 from consensus.model.http_route import HttpRoute
 from consensus.model.secret import DataKey
 from consensus.outcomes import Refusal
-from hivemind.certificates.agenda import agenda, source_of
+from hivemind.certificates.agenda import choose_issuer, plan_certificates
 from hivemind.certificates.public_names import is_public
 from tests.consensus.making import Feed, spec
 from tests.hivemind.certificates.simulated_ca import STAGING, make_chain
@@ -56,41 +56,41 @@ def obtained(feed: Feed, domain: str = "a.dev", source: Source = "acme", **of_is
 
 def test_domains_get_one_certificate_each_which_is_renewed_after_two_thirds(feed: Feed) -> None:
     deploy(feed, "a.dev", "b.test")
-    requests = agenda(feed.state, NOW_S).commands
+    requests = plan_certificates(feed.state, NOW_S).commands
     assert requests == [
         c.RequestCertificate("a.dev", "default", "acme"),
         c.RequestCertificate("b.test", "default", "cluster"),
     ]
     feed.accepted(*requests)
-    todo = agenda(feed.state, NOW_S)
+    todo = plan_certificates(feed.state, NOW_S)
     assert (todo.commands, todo.due) == ([], ["a.dev", "b.test"])
     obtained(feed, since=0)
     obtained(feed, "b.test", "cluster", since=61)
-    todo = agenda(feed.state, NOW_S)
+    todo = plan_certificates(feed.state, NOW_S)
     assert (todo.due, todo.next_s) == (["b.test"], NOW_S + 14 * DAY_S)
     obtained(feed, "b.test", "cluster")
-    todo = agenda(feed.state, NOW_S)
+    todo = plan_certificates(feed.state, NOW_S)
     assert (todo.due, todo.next_s) == ([], NOW_S + 60 * DAY_S)
 
 
 def test_a_failure_waits_until_its_time_or_new_settings(feed: Feed) -> None:
     deploy(feed, "a.dev")
-    feed.accepted(*agenda(feed.state, NOW_S).commands)
+    feed.accepted(*plan_certificates(feed.state, NOW_S).commands)
     feed(c.ReportOrder("a.dev", failure="no address", retry_at_s=NOW_S + 60), time_s=NOW_S)
-    todo = agenda(feed.state, NOW_S)
+    todo = plan_certificates(feed.state, NOW_S)
     assert (todo.due, todo.next_s, todo.commands) == ([], NOW_S + 60, [])
-    assert agenda(feed.state, NOW_S + 60).due == ["a.dev"]
+    assert plan_certificates(feed.state, NOW_S + 60).due == ["a.dev"]
     feed(c.ChangeSettings({"domains.email": "a@b.dev"}), time_s=NOW_S + 1)
-    assert agenda(feed.state, NOW_S + 2).due == ["a.dev"]
+    assert plan_certificates(feed.state, NOW_S + 2).due == ["a.dev"]
 
     feed(c.ReportOrder("a.dev", failure="no address", retry_at_s=NOW_S + 600), time_s=NOW_S + 3)
-    (alert,) = agenda(feed.state, NOW_S + 4).commands
+    (alert,) = plan_certificates(feed.state, NOW_S + 4).commands
     assert isinstance(alert, c.RaiseAlert)
     assert alert.alert.message == "a.dev has no certificate: no address"
     feed.accepted(alert)
-    assert agenda(feed.state, NOW_S + 4).commands == []
+    assert plan_certificates(feed.state, NOW_S + 4).commands == []
     obtained(feed)
-    assert agenda(feed.state, NOW_S).commands == [c.ResolveAlert("certificate-problem.a.dev")]
+    assert plan_certificates(feed.state, NOW_S).commands == [c.ResolveAlert("certificate-problem.a.dev")]
 
 
 @pytest.mark.parametrize(
@@ -104,21 +104,21 @@ def test_a_failure_waits_until_its_time_or_new_settings(feed: Feed) -> None:
 )
 def test_only_new_values_that_orders_depend_on_end_a_pause(feed: Feed, command: Any, is_due: bool) -> None:
     deploy(feed, "a.dev")
-    feed.accepted(c.SetSetting("domains.email", "a@b.dev"), *agenda(feed.state, NOW_S).commands)
+    feed.accepted(c.SetSetting("domains.email", "a@b.dev"), *plan_certificates(feed.state, NOW_S).commands)
     feed(c.ReportOrder("a.dev", failure="no address", retry_at_s=NOW_S + 600), time_s=NOW_S)
     feed(command, time_s=NOW_S + 1)
-    assert bool(agenda(feed.state, NOW_S + 2).due) is is_due
+    assert bool(plan_certificates(feed.state, NOW_S + 2).due) is is_due
 
 
 def test_during_an_upgrade_a_setting_changes_no_certificate_and_still_ends_its_pause() -> None:
     feed = Feed(level=3)
     feed.add_nodes(1, feature_level=3)
     deploy(feed, "a.dev")
-    feed.accepted(*agenda(feed.state, NOW_S).commands)
+    feed.accepted(*plan_certificates(feed.state, NOW_S).commands)
     feed(c.ReportOrder("a.dev", failure="no address", retry_at_s=NOW_S + 600), time_s=NOW_S)
     before = feed.state.certificates["a.dev"]
     feed(c.SetSetting("domains.email", "a@b.dev"), time_s=NOW_S + 1)
-    assert (feed.state.certificates["a.dev"], agenda(feed.state, NOW_S + 2).due) == (before, ["a.dev"])
+    assert (feed.state.certificates["a.dev"], plan_certificates(feed.state, NOW_S + 2).due) == (before, ["a.dev"])
     assert b"directory" not in msgspec.msgpack.encode(before)
 
 
@@ -143,19 +143,19 @@ def test_another_server_replaces_certificates_once_unless_it_is_for_staging(
 
     deploy(feed, "a.dev")
     choose(first)
-    feed.accepted(*agenda(feed.state, NOW_S).commands)
+    feed.accepted(*plan_certificates(feed.state, NOW_S).commands)
     obtain(first, first if is_recorded else "")
-    assert agenda(feed.state, NOW_S).due == []
+    assert plan_certificates(feed.state, NOW_S).due == []
     choose(second)
-    assert bool(agenda(feed.state, NOW_S).due) is (second not in (first, STAGING))
+    assert bool(plan_certificates(feed.state, NOW_S).due) is (second not in (first, STAGING))
     obtain(second, second if is_recorded else "")
-    assert agenda(feed.state, NOW_S).due == []
+    assert plan_certificates(feed.state, NOW_S).due == []
 
 
 def test_lets_encrypt_signs_public_addresses_only_in_its_profile_for_them() -> None:
     short_lived = DomainSettings(acme_profile="shortlived")
-    assert [source_of(name, short_lived) for name in ("9.9.9.9", "10.0.0.1")] == ["acme", "cluster"]
-    assert source_of("9.9.9.9", DomainSettings(acme_profile="tlsserver")) == "cluster"
+    assert [choose_issuer(name, short_lived) for name in ("9.9.9.9", "10.0.0.1")] == ["acme", "cluster"]
+    assert choose_issuer("9.9.9.9", DomainSettings(acme_profile="tlsserver")) == "cluster"
 
 
 def test_certificates_that_nobody_wants_stay_until_they_expire(feed: Feed) -> None:
@@ -166,9 +166,9 @@ def test_certificates_that_nobody_wants_stay_until_they_expire(feed: Feed) -> No
     assert isinstance(refusal, Refusal)
     assert refusal.message == "certificate 'a.dev' is used by web"
     feed.accepted(c.DeleteApp("web"))
-    todo = agenda(feed.state, NOW_S)
+    todo = plan_certificates(feed.state, NOW_S)
     assert (todo.commands, todo.due) == ([c.DeleteCertificate("b.dev")], [])
-    assert agenda(feed.state, NOW_S + 10 * DAY_S).commands == [
+    assert plan_certificates(feed.state, NOW_S + 10 * DAY_S).commands == [
         c.DeleteCertificate("a.dev"),
         c.DeleteCertificate("b.dev"),
     ]
@@ -179,8 +179,8 @@ def test_own_certificates_replace_the_clusters_and_warn_before_their_end(feed: F
     obtained(feed)
     row = Certificate(name="own", issued=issued("*.dev", since=70), created_at_s=1, updated_at_s=1)
     feed.accepted(c.CreateCertificate(row, KEY))
-    assert agenda(feed.state, NOW_S).due == []
-    (alert,) = agenda(feed.state, NOW_S + 7 * DAY_S).commands
+    assert plan_certificates(feed.state, NOW_S).due == []
+    (alert,) = plan_certificates(feed.state, NOW_S + 7 * DAY_S).commands
     assert isinstance(alert, c.RaiseAlert)
     assert alert.alert.severity is Severity.WARNING
     assert "`hivemind certificate update own -n default CERTIFICATE KEY` replaces it" in alert.alert.message
@@ -199,12 +199,12 @@ def test_which_names_a_public_ca_signs() -> None:
 def test_a_certificate_that_begins_in_the_future_is_renewed_at_once(feed: Feed) -> None:
     deploy(feed, "b.test")
     obtained(feed, "b.test", "cluster", since=-365)
-    assert agenda(feed.state, NOW_S).due == ["b.test"]
+    assert plan_certificates(feed.state, NOW_S).due == ["b.test"]
 
 
 def test_a_rehearsal_orders_no_certificate_from_an_acme_server() -> None:
     feed = Feed(rehearsal=True)
     deploy(feed, "new.dev", "expiring.dev", "b.test")
-    feed.accepted(*agenda(feed.state, NOW_S).commands)
+    feed.accepted(*plan_certificates(feed.state, NOW_S).commands)
     obtained(feed, "expiring.dev", since=89)
-    assert agenda(feed.state, NOW_S).due == ["b.test"]
+    assert plan_certificates(feed.state, NOW_S).due == ["b.test"]

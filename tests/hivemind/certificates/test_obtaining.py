@@ -20,8 +20,8 @@ from consensus.model.domain_settings import DomainSettings
 from consensus.model.setting import section_of
 from hivemind.certificates.accounts import Accounts
 from hivemind.certificates.dns_lookups import DnsLookups
-from hivemind.certificates.pace import Pace
-from hivemind.certificates.store import opened
+from hivemind.certificates.pace import OrderTiming
+from hivemind.certificates.store import decrypt_certificate
 from tests.hivemind.certificates.world import CA, World
 from tests.support.pebble import Pebble, pebble
 
@@ -91,7 +91,7 @@ async def test_wildcards_are_proved_by_dns_also_with_an_external_account(tmp_pat
         row = world.row("*.example.com")
         assert row.issued is not None
         assert (row.issued.domains, row.order, row.failure) == (("*.example.com",), None, None)
-        bundle = opened(world.keys, world.feed.state, row.issued)
+        bundle = decrypt_certificate(world.keys, world.feed.state, row.issued)
         leaf, *others = x509.load_pem_x509_certificates(bundle.chain.encode())
         assert leaf.issuer == others[0].subject
         assert set(records) == {"_acme-challenge.example.com."}
@@ -180,7 +180,7 @@ async def test_an_issued_certificate_is_fetched_by_the_next_leader(tmp_path: Pat
         assert server.log.read_text().count("POST /order-plz") == 1
         issued = world.row("shop.example.org").issued
         assert issued is not None
-        assert opened(world.keys, world.feed.state, issued).key
+        assert decrypt_certificate(world.keys, world.feed.state, issued).key
 
 
 @pytest.mark.pebble
@@ -211,7 +211,7 @@ async def test_names_that_no_public_ca_signs_get_a_certificate_of_the_cluster() 
     await world.lead_until(lambda: world.row("shop.test").issued != row.issued and world.has("10.0.0.1")())
     issued = world.row("shop.test").issued
     assert issued is not None
-    assert opened(world.keys, world.feed.state, issued).key
+    assert decrypt_certificate(world.keys, world.feed.state, issued).key
 
 
 class LimitedServer:
@@ -279,6 +279,6 @@ async def test_the_pause_that_a_busy_server_asks_for_is_kept() -> None:
 
 
 def test_pauses_after_failures_stay_within_the_limit_of_lets_encrypt() -> None:
-    pauses = [Pace().pause_s(failures) for failures in range(1, 9)]
+    pauses = [OrderTiming().pause_s(failures) for failures in range(1, 9)]
     assert sum(pauses[:3]) < 3600 < sum(pauses[:4]), "five failures in an hour are allowed"
     assert pauses[-1] == 86_400

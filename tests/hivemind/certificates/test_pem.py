@@ -82,4 +82,4 @@ def test_the_roots_of_this_machine_are_known_by_name() -> None:
     context = ssl.create_default_context()
     known = [der for der in context.get_ca_certs(binary_form=True) if b"ISRG Root X1" in der]
     assert known, "install ca-certificates"
-    assert pem._is_known(x509.load_der_x509_certificate(known[0]).subject)
+    assert pem._is_trusted_root_name(x509.load_der_x509_certificate(known[0]).subject)

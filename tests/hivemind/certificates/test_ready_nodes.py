@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus.commands import AddNode, StartNode
 from hivemind.certificates.ready_nodes import answering
 from runtime.registry.http import serve_connection
-from runtime.registry.messages import RegistryAnswer, RegistryRequest
+from runtime.registry.messages import RegistryRequest, RegistryResponse
 from tests.consensus.making import Feed, facts
 
 
@@ -22,12 +22,12 @@ async def test_a_node_whose_proxy_starts_late_is_waited_for() -> None:
         about = replace(facts(number), address=f"127.0.0.{number}")
         feed.accepted(AddNode(f"n{number}", about), StartNode(f"n{number}", boot_id="1", facts=about))
 
-    async def answer(request: RegistryRequest) -> RegistryAnswer:
+    async def answer(request: RegistryRequest) -> RegistryResponse:
         host = request.headers["host"]
         # At first, the proxy does not know the domain.
         seen.append(host)
         text = "answer" if len(seen) > 3 else "unknown"
-        return RegistryAnswer(status=200, headers={"Content-Length": str(len(text))}, body=text.encode())
+        return RegistryResponse(status=200, headers={"Content-Length": str(len(text))}, body=text.encode())
 
     async with trio.open_nursery() as nursery:
         (first,) = await trio.open_tcp_listeners(0, host="127.0.0.1")

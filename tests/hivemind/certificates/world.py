@@ -14,9 +14,9 @@ from consensus.model.certificate import Certificate
 from consensus.model.http_route import HttpRoute
 from consensus.outcomes import Done
 from consensus.replica.proposer import Committed
-from hivemind.certificates.accounts import Sources
-from hivemind.certificates.obtaining import CertificateKeeper
-from hivemind.certificates.pace import Pace
+from hivemind.certificates.accounts import CredentialSources
+from hivemind.certificates.obtaining import CertificateController
+from hivemind.certificates.pace import OrderTiming
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.peer.ca import ClusterCA
@@ -37,7 +37,7 @@ class World:
         self.feed.add_nodes(1)
         self.keys = DataKeys(lambda: self.feed.state, MemberKeys(lambda: [self.member_key]), self.clock)
         self.leadership = Leadership()
-        self.sources = Sources(
+        self.sources = CredentialSources(
             secret=lambda name: self.stored[name].encode(),
             config_file=lambda name: self.stored[name].encode(),
             ca=lambda: CA,
@@ -71,8 +71,8 @@ class World:
         values = {f"domains.{key}": value for key, value in settings.items()}
         assert self.feed(c.ChangeSettings(values), time_s=self.clock()) == Done()
 
-    def make_keeper(self, pace: Pace | None = None) -> CertificateKeeper:
-        return CertificateKeeper(
+    def make_keeper(self, pace: OrderTiming | None = None) -> CertificateController:
+        return CertificateController(
             self.feed.fsm,
             self,
             self.leadership,
@@ -83,7 +83,9 @@ class World:
             pace=pace,
         )
 
-    async def lead_until(self, done: Callable[[], object], pace: Pace | None = None, seconds: float = 60) -> None:
+    async def lead_until(
+        self, done: Callable[[], object], pace: OrderTiming | None = None, seconds: float = 60
+    ) -> None:
         keeper = self.make_keeper(pace)
         with trio.fail_after(seconds):
             async with trio.open_nursery() as nursery:

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.deploying.build_context import Context, read_context
+from hivemind.deploying.build_context import BuildContext, read_context
 from hivemind.deploying.errors import InvalidInput
 from runtime.builds.added_dockerfile import is_added_dockerfile
 from tests.support.unprivileged import call_unprivileged
 
 
-def _packed(context: Context) -> dict[str, tarfile.TarInfo]:
+def _packed(context: BuildContext) -> dict[str, tarfile.TarInfo]:
     archive = io.BytesIO()
     context.write(lambda piece: archive.write(piece) and None)
     archive.seek(0)

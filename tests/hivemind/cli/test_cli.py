@@ -22,7 +22,7 @@ from consensus.durable import open_private_file
 from hivemind.cli.connection.session import Session
 from hivemind.cli.main import cli
 from hivemind.client import Client
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.support.fake_client import connect_cli
 
 Hivemind = Callable[..., Result]
@@ -185,7 +185,7 @@ def test_a_file_without_a_valid_deployment_is_refused(
     if content is not None:
         file.write_bytes(content)
     result = hivemind("deployment", "create", "-f", str(file), *flags)
-    assert (result.exit_code, api.requests) == (Exit.USAGE, [])
+    assert (result.exit_code, api.requests) == (ExitCode.USAGE, [])
     assert message in result.output
 
 
@@ -228,13 +228,13 @@ def test_which_options_take_precedence(
 def test_a_server_must_be_a_url(hivemind: Hivemind, server: str) -> None:
     for arguments in (["--server", server, "status"], ["status", "--server", server]):
         result = hivemind(*arguments)
-        assert result.exit_code == Exit.USAGE
+        assert result.exit_code == ExitCode.USAGE
         assert "expected a URL" in result.output
 
 
 def test_a_missing_resource_has_its_exit_code(hivemind: Hivemind) -> None:
     result = hivemind("service", "info", "nope")
-    assert result.exit_code == Exit.NOT_FOUND
+    assert result.exit_code == ExitCode.NOT_FOUND
     assert result.stderr == "hivemind: no such resource\n"
     assert result.stdout == ""
 
@@ -248,7 +248,7 @@ def test_wrong_input_names_the_flag(hivemind: Hivemind, api: Api) -> None:
         ([], "--name"),
     ):
         result = hivemind("app", "deploy", "--image", "x", *(["--name", "a"] if arguments else []), *arguments)
-        assert result.exit_code == Exit.USAGE
+        assert result.exit_code == ExitCode.USAGE
         assert named in result.output
     assert api.requests == []
 
@@ -336,14 +336,14 @@ def test_a_file_replaces_the_whole_job(hivemind: Hivemind, api: Api, tmp_path: P
     assert hivemind("job", "update", "-f", str(file), "--timeout", "1h").exit_code == 0
     assert json.loads(api.requests[-1].content) == {"name": "report", "image": "report:3", "timeout": "1h"}
     result = hivemind("job", "update", "-f", str(file), "--unset", "env")
-    assert (result.exit_code, "not both" in result.output) == (Exit.USAGE, True)
+    assert (result.exit_code, "not both" in result.output) == (ExitCode.USAGE, True)
 
 
 def test_an_unknown_field_cannot_be_unset(hivemind: Hivemind, api: Api) -> None:
     for command in (["job", "update", "--name", "report"], ["app", "update", "web", "--detach"]):
         api.requests.clear()
         result = hivemind(*command, "--unset", "colour")
-        assert (result.exit_code, "expected a field of the spec (" in result.output) == (Exit.USAGE, True), (
+        assert (result.exit_code, "expected a field of the spec (" in result.output) == (ExitCode.USAGE, True), (
             result.output
         )
         assert not [request for request in api.requests if request.method != "GET"]
@@ -354,7 +354,7 @@ def test_an_unknown_field_cannot_be_unset(hivemind: Hivemind, api: Api) -> None:
 def test_api_sends_query_parameters(hivemind: Hivemind, api: Api) -> None:
     assert hivemind("api", "GET", "/volumes?offset=1", "-q", "limit=2").exit_code == 0
     assert api.requests[-1].url.query == b"offset=1&limit=2"
-    assert hivemind("api", "GET", "/volumes", "-q", "offset=1", "-q", "offset=2").exit_code == Exit.USAGE
+    assert hivemind("api", "GET", "/volumes", "-q", "offset=1", "-q", "offset=2").exit_code == ExitCode.USAGE
 
 
 def test_warnings_go_to_standard_error_only_for_tables(hivemind: Hivemind) -> None:

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from hivemind.cli.connection.session import Session
 from hivemind.cli.main import cli
 from hivemind.client import Client
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.support.fake_client import connect_cli
 
 
@@ -73,7 +73,7 @@ def test_the_server_of_the_last_login_is_the_default(hivemind: Any, tmp_path: Pa
     assert hivemind("context", "rm", "a")[0].exit_code == 0
     assert hivemind("node", "ls")[1:] == ("127.0.0.1", None)
     result = hivemind("context", "use", "a")[0]
-    assert (result.exit_code, "there are: prod" in result.output) == (Exit.USAGE, True)
+    assert (result.exit_code, "there are: prod" in result.output) == (ExitCode.USAGE, True)
 
 
 def test_a_token_file_without_contexts_is_read(hivemind: Any, tmp_path: Path) -> None:
@@ -99,7 +99,7 @@ def test_no_other_node_leaves_in_place_of_this_one(
     monkeypatch.setattr("psutil.net_if_addrs", lambda: {"lo": [types.SimpleNamespace(address="127.0.0.1")]})
     hivemind("login", "--server", "http://10.0.0.1:4483", "--username", "admin", "--password", "x")
     result, *_ = hivemind("leave", "--yes")
-    assert (result.exit_code, "--server http://10.0.0.1:4483" in result.output) == (Exit.USAGE, True), result.output
+    assert (result.exit_code, "--server http://10.0.0.1:4483" in result.output) == (ExitCode.USAGE, True), result.output
     hivemind("login", "--server", "http://localhost:4483", "--username", "admin", "--password", "x")
     assert "Node far at 10.0.0.1 is draining" in hivemind("leave", "--yes")[0].output
 
@@ -128,4 +128,4 @@ def test_a_command_for_another_cluster(hivemind: Any) -> None:
     assert hivemind("node", "ls", "--context", "a", "--server", "http://10.0.0.1:80")[1:] == ("10.0.0.1", "Bearer of-a")
     assert hivemind("node", "ls")[1:] == ("b", "Bearer of-b")
     result = hivemind("node", "ls", "--context", "c")[0]
-    assert (result.exit_code, "there are: a, b" in result.output) == (Exit.USAGE, True), result.output
+    assert (result.exit_code, "there are: a, b" in result.output) == (ExitCode.USAGE, True), result.output

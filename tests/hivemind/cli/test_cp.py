@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from runtime.container_access import FileMissing
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 from tests.support.archives import unpack
@@ -89,17 +89,17 @@ async def test_targets(hivemind: Hivemind, files: Path, source: str, target: str
 @pytest.mark.parametrize(
     ("source", "target", "code", "words"),
     [
-        ("web-1:/dir", "file", Exit.GENERAL, "cannot replace a file"),
-        ("dir", "web-1:/file", Exit.GENERAL, "cannot replace a file"),
-        ("file", "web-1:/new/", Exit.GENERAL, "no such directory"),
-        ("web-1:/file", "new/", Exit.GENERAL, "no such directory"),
-        ("web-1:/nothing", ".", Exit.NOT_FOUND, "/nothing: no such file"),
-        ("nothing", "web-1:/", Exit.GENERAL, "nothing: no such file"),
-        ("web-7:/file", ".", Exit.NOT_FOUND, "no container 'web-7'"),
-        ("file", "dir", Exit.USAGE, "web-1:/data"),
+        ("web-1:/dir", "file", ExitCode.GENERAL, "cannot replace a file"),
+        ("dir", "web-1:/file", ExitCode.GENERAL, "cannot replace a file"),
+        ("file", "web-1:/new/", ExitCode.GENERAL, "no such directory"),
+        ("web-1:/file", "new/", ExitCode.GENERAL, "no such directory"),
+        ("web-1:/nothing", ".", ExitCode.NOT_FOUND, "/nothing: no such file"),
+        ("nothing", "web-1:/", ExitCode.GENERAL, "nothing: no such file"),
+        ("web-7:/file", ".", ExitCode.NOT_FOUND, "no container 'web-7'"),
+        ("file", "dir", ExitCode.USAGE, "web-1:/data"),
     ],
 )
-async def test_refusals(hivemind: Hivemind, files: Path, source: str, target: str, code: Exit, words: str) -> None:
+async def test_refusals(hivemind: Hivemind, files: Path, source: str, target: str, code: ExitCode, words: str) -> None:
     done = await hivemind("cp", source, target)
     assert (done.exit_code, words in done.output) == (code, True), done.output
 

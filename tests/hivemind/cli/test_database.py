@@ -56,11 +56,11 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Server:
 
     def send(
         client: object, server: str, method: str, url: str, content: bytes | None, headers: Mapping[str, str], s: float
-    ) -> plain._Answer:
+    ) -> plain._HttpResponse:
         data = made.answer(method, urlsplit(url).path, json.loads(content or "null"), s)
-        return plain._Answer(200, {}, json.dumps({"success": True, "data": data}).encode())
+        return plain._HttpResponse(200, {}, json.dumps({"success": True, "data": data}).encode())
 
-    async def send_async(*arguments: Any) -> plain._Answer:
+    async def send_async(*arguments: Any) -> plain._HttpResponse:
         return send(*arguments)
 
     monkeypatch.setattr(plain.PlainClient, "_send", send_async)

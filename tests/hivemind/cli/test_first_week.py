@@ -166,6 +166,6 @@ async def test_the_health_of_a_user_of_one_namespace_omits_the_others(world, hiv
 
 def test_doctor_recognises_a_daemon_with_another_data_dir():
     owner = findings.name_program("python3", ["python3", "/opt/bin/hivemind", "daemon", "--data-dir", "/srv"])
-    (finding,) = findings.ports({(4483, "tcp"): f"in use, by {owner} (pid 7)"}, {(4483, "tcp"): "api_port"})
+    (finding,) = findings.evaluate_ports({(4483, "tcp"): f"in use, by {owner} (pid 7)"}, {(4483, "tcp"): "api_port"})
     assert "--data-dir" in finding.advice
     assert findings.name_program("nginx", ["nginx", "daemon"]) == "nginx"

@@ -14,8 +14,8 @@ from api.formats.detection.formats import detect_format
 from consensus.model.pipeline_stack import PipelineStack
 from hivemind.cli.connection.session import Session
 from hivemind.deploying.errors import DeployError
-from hivemind.from_checkout.formats import deploy_files, fill_in
-from hivemind.from_checkout.paths import LEADS_OUT, Checkout
+from hivemind.from_checkout.formats import deploy_files, substitute_variables
+from hivemind.from_checkout.paths import ESCAPES_CHECKOUT_MESSAGE, Checkout
 from runtime.pipelines.deploy_request import DeployRequest
 
 OUTSIDE = {
@@ -121,19 +121,26 @@ def _keep_directory(monkeypatch, tmp_path):
 
 def test_no_path_of_a_file_leads_out_of_the_checkout(tmp_path):
     root = lay_out(tmp_path, CASES)
-    assert {case: said for case in CASES if LEADS_OUT not in (said := try_deploy(root, case))} == {}
+    assert {case: said for case in CASES if ESCAPES_CHECKOUT_MESSAGE not in (said := try_deploy(root, case))} == {}
 
 
 def test_the_same_files_are_read_if_the_checkout_has_them(tmp_path):
     lay_out(tmp_path, CASES)
-    assert {case: said for case in CASES if LEADS_OUT in (said := try_deploy(tmp_path, f"checkout/{case}"))} == {}
+    assert {
+        case: said for case in CASES if ESCAPES_CHECKOUT_MESSAGE in (said := try_deploy(tmp_path, f"checkout/{case}"))
+    } == {}
 
 
 @pytest.mark.parametrize(
     ("files", "path", "config", "expected"),
     [
-        ({"compose.yaml": _WEB % ""}, "shop/link", {}, f"path: {LEADS_OUT}"),
-        ({"compose.yaml": _WEB % ""}, "shop", {"files": ["link/compose.yaml"]}, f"files[0]: {LEADS_OUT}"),
+        ({"compose.yaml": _WEB % ""}, "shop/link", {}, f"path: {ESCAPES_CHECKOUT_MESSAGE}"),
+        (
+            {"compose.yaml": _WEB % ""},
+            "shop",
+            {"files": ["link/compose.yaml"]},
+            f"files[0]: {ESCAPES_CHECKOUT_MESSAGE}",
+        ),
         ({"compose.yaml": _WEB % ""}, "shop", {"files": ["none.yaml"]}, "has no 'shop/none.yaml'"),
         ({"compose.yaml": _WEB % ""}, "none", {}, "has no directory 'none'"),
         ({"compose.yaml": _WEB % "", "in/a": ""}, "shop/in", {}, "expected compose.yaml, Chart.yaml or manifests"),
@@ -182,13 +189,13 @@ def test_the_format_follows_from_the_files(tmp_path, files, named, expected):
 
 def test_the_commit_is_not_filled_into_scripts_and_yields_to_variables():
     container = {"image": "web:${COMMIT}", "env": [{"value": "${BRANCH}"}], "args": ["git checkout ${COMMIT} ${A}"]}
-    filled = fill_in(container, {"A": "a", "BRANCH": "own"}, {"COMMIT": "abc", "BRANCH": "main"})
+    filled = substitute_variables(container, {"A": "a", "BRANCH": "own"}, {"COMMIT": "abc", "BRANCH": "main"})
     assert filled == {"image": "web:abc", "env": [{"value": "own"}], "args": ["git checkout ${COMMIT} a"]}
 
 
 def test_a_variable_stays_one_text_and_unknown_ones_stay():
     document = {"${A}": ["x${A}", "${B} $A", 1]}
-    assert fill_in(document, {"A": "a\nb: ${A}"}) == {"${A}": ["xa\nb: ${A}", "${B} $A", 1]}
+    assert substitute_variables(document, {"A": "a\nb: ${A}"}) == {"${A}": ["xa\nb: ${A}", "${B} $A", 1]}
 
 
 _CONFINED = """
@@ -235,7 +242,7 @@ def test_the_confinement_holds_where_no_field_is_checked(tmp_path):
     done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     said = json.loads(done.stdout)
-    assert {case: said[case] for case in DEEP_CASES if LEADS_OUT not in said[case]} == {}
+    assert {case: said[case] for case in DEEP_CASES if ESCAPES_CHECKOUT_MESSAGE not in said[case]} == {}
     assert said["hook"] == ["refused", "refused", "refused", "done", "done"]
     if "kernel" not in said:
         pytest.skip("the kernel has no Landlock")

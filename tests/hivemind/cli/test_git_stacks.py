@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.api.conftest import Client, World
 from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, push
 from tests.hivemind.cli import test_namespaces
@@ -41,7 +41,7 @@ async def test_flags_overlay_the_settings(world: Any, hivemind: Any) -> None:
     assert (stack.variables, stack.secret_variables) == ({"B": ""}, {"A": "token"})
 
     moved = await hivemind(*DEPLOY, "--repository", "https://other.test/team/shop")
-    assert (moved.exit_code, "is for git.test" in moved.stderr) == (Exit.USAGE, True)
+    assert (moved.exit_code, "is for git.test" in moved.stderr) == (ExitCode.USAGE, True)
     await hivemind(*DEPLOY, "--variable", "A-", "--path", "", "-f", "", "--commit-status", "none")
     spec = get_pipeline(world).spec
     assert (spec.status_config, spec.trigger_config.schedule) == (None, "@daily")
@@ -57,7 +57,7 @@ async def test_flags_that_do_not_fit_are_refused(world: Any, hivemind: Any) -> N
         (("--repository", URL, "--path", "../x"), "stack_config.path"),
     ):
         refused = await hivemind(*DEPLOY, *flags)
-        assert (refused.exit_code, word in refused.stderr) == (Exit.USAGE, True), refused.stderr
+        assert (refused.exit_code, word in refused.stderr) == (ExitCode.USAGE, True), refused.stderr
     assert not world.fsm.state.pipelines
 
 

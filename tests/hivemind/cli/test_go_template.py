@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hivemind.terminal.go_template import render_template
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.hivemind.cli.test_namespaces import Bridge, Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -243,10 +243,10 @@ async def test_errors_come_before_requests(bridge: Bridge, hivemind: Hivemind, t
         (f"go-template-file={tmp_path / 'none'}", "none: No such file"),
     ):
         result = await hivemind("get", "deploy", "-o", output)
-        assert (result.exit_code, bridge.answers) == (Exit.USAGE, []), result.output
+        assert (result.exit_code, bridge.answers) == (ExitCode.USAGE, []), result.output
         assert message in result.output
     result = await hivemind("get", "deploy", "-o", "go-template={{.items.name}}")
-    assert (result.exit_code, result.stdout) == (Exit.USAGE, ""), result.output
+    assert (result.exit_code, result.stdout) == (ExitCode.USAGE, ""), result.output
     assert "lists need `range`" in result.output
 
 

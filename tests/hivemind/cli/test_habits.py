@@ -17,15 +17,15 @@ from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 
 from consensus.commands import ReportTasks
-from hivemind.cli.compat.commands import ANSWERS, MEANINGS, translate_habit
+from hivemind.cli.compat.commands import HINTS, TRANSLATIONS, translate_by_rules
 from hivemind.cli.compat.compose import translate_compose
 from hivemind.cli.compat.kubectl import translate_kubectl
 from hivemind.cli.compat.swarm import translate_swarm
-from hivemind.cli.inputs.label_selector import selects
+from hivemind.cli.inputs.label_selector import matches_selector
 from hivemind.cli.main import cli
 from hivemind.cli.synonyms import canonicalise
-from hivemind.cli.templates.rows import View
-from hivemind.terminal.remarks import Exit
+from hivemind.cli.templates.rows import ListView
+from hivemind.terminal.remarks import ExitCode
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -88,7 +88,7 @@ def test_synonyms(typed: str, meant: str) -> None:
     ],
 )
 def test_commands_of_other_tools(typed: str, meant: str) -> None:
-    found = translate_habit(typed.split())
+    found = translate_by_rules(typed.split())
     assert found is not None
     assert list(found.words) == meant.split()
 
@@ -185,7 +185,7 @@ def test_flags_of_kubectl(typed: str, meant: str | None) -> None:
 async def test_what_need_not_exist(hivemind: Hivemind) -> None:
     for typed, code in (
         ("compose -p shop down -v", 0),
-        ("stack rm shop", Exit.NOT_FOUND),
+        ("stack rm shop", ExitCode.NOT_FOUND),
         ("delete job report --ignore-not-found", 0),
         ("delete web --ignore-not-found", 0),
     ):
@@ -195,7 +195,7 @@ async def test_what_need_not_exist(hivemind: Hivemind) -> None:
 async def test_a_volume_of_an_app_in_use_is_not_waited_for(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("run", "-d", "--name", "db", "-v", "data:/data", "postgres")).exit_code == 0
     result = await hivemind("volume", "rm", "data")
-    assert (result.exit_code, "is used by" in result.stderr) == (Exit.CONFLICT, True), result.output
+    assert (result.exit_code, "is used by" in result.stderr) == (ExitCode.CONFLICT, True), result.output
 
 
 @pytest.mark.parametrize("requests", range(10))
@@ -249,13 +249,13 @@ async def test_flags_of_all_commands_stand_anywhere(world: Any, hivemind: Hivemi
     ],
 )
 def test_selectors_of_labels(selector: str, matches: bool) -> None:
-    assert selects(selector, {"tier": "front", "env": "test"}.get) is matches
+    assert matches_selector(selector, {"tier": "front", "env": "test"}.get) is matches
 
 
 def test_malformed_selectors() -> None:
     for selector in ("", "tier=front,", "!tier=front", "tier in front", "tier in (a", "=x"):
         with pytest.raises(ValueError, match="expected KEY=VALUE"):
-            selects(selector, lambda key: None)
+            matches_selector(selector, lambda key: None)
 
 
 async def test_logs_of_apps_with_a_label(bridge: Any, hivemind: Hivemind) -> None:
@@ -265,7 +265,7 @@ async def test_logs_of_apps_with_a_label(bridge: Any, hivemind: Hivemind) -> Non
         await hivemind("logs", "-l", selector)
         assert bridge.answers[-1][1].startswith(f"/api/apps/{name}/logs")
     for flags in (("-l", "tier=none"), ()):
-        assert (await hivemind("logs", *flags)).exit_code == Exit.USAGE
+        assert (await hivemind("logs", *flags)).exit_code == ExitCode.USAGE
 
 
 async def test_waits_of_kubectl(world: Any, hivemind: Hivemind) -> None:
@@ -273,8 +273,8 @@ async def test_waits_of_kubectl(world: Any, hivemind: Hivemind) -> None:
     for typed, code in (
         ("wait --for=condition=Ready pod/web-1 --timeout=9s", 0),
         ("wait --for=condition=ready pod -l app=web --timeout=9s", 0),
-        ("wait -l tier=front --timeout=9s", Exit.USAGE),
-        ("wait --for=condition=complete job/report --timeout=9s", Exit.NOT_FOUND),
+        ("wait -l tier=front --timeout=9s", ExitCode.USAGE),
+        ("wait --for=condition=complete job/report --timeout=9s", ExitCode.NOT_FOUND),
     ):
         assert (await hivemind(*typed.split())).exit_code == code, typed
 
@@ -293,7 +293,7 @@ async def test_the_names_of_tools_are_dropped(world: Any, hivemind: Hivemind) ->
     ):
         result = await hivemind(*typed.split())
         assert (result.exit_code, result.stdout.startswith(expected)) == (0, True), result.output
-    assert (await hivemind("delete", "deploy", "db")).exit_code == Exit.NOT_FOUND
+    assert (await hivemind("delete", "deploy", "db")).exit_code == ExitCode.NOT_FOUND
 
 
 async def test_an_app_is_edited(
@@ -305,7 +305,7 @@ async def test_an_app_is_edited(
         ("true", 0, "unchanged", 0),
         ("false", 1, "Editing failed", 0),
         ("sed -i s/nginx:latest/nginx:2/", 0, "started", 0),
-        ("sed -i s/image:.*/image:/", Exit.USAGE, "retries them", 1),
+        ("sed -i s/image:.*/image:/", ExitCode.USAGE, "retries them", 1),
     ):
         result = await hivemind("app", "edit", "web", "-d", EDITOR=command, VISUAL="")
         assert (result.exit_code, output in result.output) == (code, True), result.output
@@ -318,7 +318,7 @@ async def test_an_update_during_another_names_the_next_command(world: Any, hivem
     assert (await hivemind("run", "-d", "-n", "shop", "--name", "web", "nginx")).exit_code == 0
     for image in ("nginx:2", "nginx:3"):
         result = await hivemind("update", "web", "-n", "shop", "--image", image, "-d")
-    assert result.exit_code == Exit.CONFLICT
+    assert result.exit_code == ExitCode.CONFLICT
     assert "`hivemind wait shop/web` or `hivemind app rollback shop/web`" in result.stderr
 
 
@@ -343,7 +343,7 @@ async def test_all_apps_of_a_namespace(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("stop", "-d", "--all")).exit_code == 0
     assert {name: app.spec.replicas for name, app in world.fsm.state.apps.items()} == {"a": 0, "b": 0, "shop/c": 1}
     for flags in (["--all", "a"], []):
-        assert (await hivemind("stop", "-d", *flags)).exit_code == Exit.USAGE
+        assert (await hivemind("stop", "-d", *flags)).exit_code == ExitCode.USAGE
 
 
 @pytest.mark.parametrize(
@@ -351,13 +351,13 @@ async def test_all_apps_of_a_namespace(world: Any, hivemind: Hivemind) -> None:
     ["run --name web nginx --image-size 3", "job stop web 3f0a", "service create web", "node drain node-1", "ps -a"],
 )
 def test_own_commands_keep_their_meaning(typed: str) -> None:
-    assert translate_habit(typed.split()) is None
+    assert translate_by_rules(typed.split()) is None
 
 
 def test_every_meaning_and_answer_names_commands_that_exist() -> None:
     """Of an answer, the commands between backticks that begin with `hivemind`."""
-    named = [target.split() for target in MEANINGS.values()]
-    for answer in ANSWERS.values():
+    named = [target.split() for target in TRANSLATIONS.values()]
+    for answer in HINTS.values():
         named += [command.split()[1:] for command in re.findall(r"`(hivemind [^`]+)`", answer)]
     for words in named:
         command: click.Command = cli
@@ -398,25 +398,25 @@ def test_every_meaning_and_answer_names_commands_that_exist() -> None:
 )
 def test_hints(typed: str, hint: str) -> None:
     result = CliRunner().invoke(cli, typed.split())
-    assert (result.exit_code, hint in result.output) == (Exit.USAGE, True), result.output
+    assert (result.exit_code, hint in result.output) == (ExitCode.USAGE, True), result.output
 
 
 def test_no_meaning_drops_words() -> None:
-    dropping = [pattern for pattern, target in MEANINGS.items() if ("..." in pattern) != ("..." in target)]
+    dropping = [pattern for pattern, target in TRANSLATIONS.items() if ("..." in pattern) != ("..." in target)]
     assert not dropping
 
 
 def test_rows_are_sorted_by_fields_as_kubectl_names_them() -> None:
     rows = [{"name": "b", "created_at": "1", "cpu": 10}, {"name": "a", "created_at": "2", "cpu": 9}]
     for path, first in ((".metadata.name", "a"), ("{.metadata.creationTimestamp}", "b"), ("CPU", "a")):
-        view = View({}, dict, quiet=False, no_headers=False, filters=(), template=None, sort_by=path)
+        view = ListView({}, dict, quiet=False, no_headers=False, filters=(), template=None, sort_by=path)
         assert view.filter_rows(rows)[0]["name"] == first
 
 
 async def test_what_cannot_be_followed_is_refused(world: Any, hivemind: Hivemind) -> None:
     for typed in ("wait web --for=delete", "get events --sort-by=.reason", "get apps --sort-by=.reason"):
         await world.deploy("web") if "apps" in typed else None
-        assert (await hivemind(*typed.split())).exit_code == Exit.USAGE, typed
+        assert (await hivemind(*typed.split())).exit_code == ExitCode.USAGE, typed
 
 
 async def test_arguments_without_dashes_are_named(world: Any, hivemind: Hivemind) -> None:
@@ -432,13 +432,13 @@ async def test_api_keys_are_revoked_by_name_or_id(world: Any, hivemind: Hivemind
     key = json.loads(created.stdout)
     assert (await hivemind("api-key", "rm", "ci", key["id"])).exit_code == 0
     assert (await hivemind("api-key", "ls", "-q")).stdout == ""
-    assert (await hivemind("api-key", "rm", "ci")).exit_code == Exit.NOT_FOUND
+    assert (await hivemind("api-key", "rm", "ci")).exit_code == ExitCode.NOT_FOUND
 
 
 def test_a_name_finds_the_containers_of_its_app() -> None:
     rows = [{"name": "web-1", "app": "web"}, {"name": "web2-1", "app": "web2"}]
     for wanted, found in (("web", 1), ("web-1", 1), ("web*", 2), ("1", 0)):
-        view = View({}, lambda row: row, quiet=False, no_headers=False, filters=[f"name={wanted}"], template=None)
+        view = ListView({}, lambda row: row, quiet=False, no_headers=False, filters=[f"name={wanted}"], template=None)
         assert len(view.filter_rows(rows)) == found
 
 
@@ -545,7 +545,9 @@ async def test_a_container_in_the_place_of_its_app(world: Any, hivemind: Hivemin
     await world.deploy("web")
     for typed in ("stop web-1", "rm -f web-1", "restart web-1"):
         result = await hivemind(*typed.split())
-        assert (result.exit_code, "'web-1' is a container of 'web'" in result.stderr) == (Exit.NOT_FOUND, True), typed
+        assert (result.exit_code, "'web-1' is a container of 'web'" in result.stderr) == (ExitCode.NOT_FOUND, True), (
+            typed
+        )
 
 
 async def test_several_names(world: Any, hivemind: Hivemind) -> None:
@@ -555,10 +557,10 @@ async def test_several_names(world: Any, hivemind: Hivemind) -> None:
     result = await hivemind("inspect", "a", "node-1", "-o", "json")
     assert [row.get("name", row.get("id")) for row in json.loads(result.stdout)] == ["a", "node-1"]
     result = await hivemind("rm", "a", "nope", "b")
-    assert (result.exit_code, set(world.fsm.state.apps)) == (Exit.NOT_FOUND, {"c"})
+    assert (result.exit_code, set(world.fsm.state.apps)) == (ExitCode.NOT_FOUND, {"c"})
     assert result.stderr == "hivemind: there is no app 'nope'\n"
     result = await hivemind("inspect", "nope")
-    assert (result.exit_code, "there is no app, job, container" in result.stderr) == (Exit.NOT_FOUND, True)
+    assert (result.exit_code, "there is no app, job, container" in result.stderr) == (ExitCode.NOT_FOUND, True)
 
 
 async def test_logs(world: Any, bridge: Any, hivemind: Hivemind) -> None:
@@ -601,11 +603,11 @@ async def test_values_with_keys(world: Any, hivemind: Hivemind, tmp_path: Path) 
         ("secret create db --from-literal password=x", 0),
         (f"create secret generic app --from-env-file {tmp_path}/env --from-literal Token=a=b", 0),
         (f"create configmap site --from-file={tmp_path}/a.conf --from-file=main={tmp_path}/b.conf", 0),
-        ("secret create app --from-literal other=x --from-literal user=y", Exit.CONFLICT),
-        ("secret create db2 --from-literal password", Exit.USAGE),
-        ("secret create db2 --from-literal a=1 --from-literal a=2", Exit.USAGE),
-        (f"secret create db2 --from-literal a=1 {tmp_path}/a.conf", Exit.USAGE),
-        (f"secret create db2 --from-file {tmp_path}/nope", Exit.USAGE),
+        ("secret create app --from-literal other=x --from-literal user=y", ExitCode.CONFLICT),
+        ("secret create db2 --from-literal password", ExitCode.USAGE),
+        ("secret create db2 --from-literal a=1 --from-literal a=2", ExitCode.USAGE),
+        (f"secret create db2 --from-literal a=1 {tmp_path}/a.conf", ExitCode.USAGE),
+        (f"secret create db2 --from-file {tmp_path}/nope", ExitCode.USAGE),
     ):
         result = await hivemind(*typed.split())
         assert result.exit_code == code, (typed, result.output)
@@ -676,9 +678,11 @@ def test_filters_and_templates_of_docker() -> None:
         ("dangling=true", True),
         ("dangling=false", False),
     ):
-        view = View(columns={}, readable=dict, quiet=False, no_headers=False, filters=[text], template=None)
+        view = ListView(columns={}, readable=dict, quiet=False, no_headers=False, filters=[text], template=None)
         assert (view.filter_rows([row]) == [row]) is matches, text
-    view = View.from_template("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}} {{.State.Running}} {{.Name}}")
+    view = ListView.from_template(
+        "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}} {{.State.Running}} {{.Name}}"
+    )
     with pytest.MonkeyPatch.context() as patch:
         printed: list[str] = []
         patch.setattr("click.echo", printed.append)
@@ -696,7 +700,7 @@ def test_a_filter_matches_items_of_lists_and_mappings() -> None:
         ("UsedBy=db", False),
         ("shared=true", True),
     ):
-        view = View(columns={}, readable=dict, quiet=False, no_headers=False, filters=[text], template=None)
+        view = ListView(columns={}, readable=dict, quiet=False, no_headers=False, filters=[text], template=None)
         assert (view.filter_rows([row]) == [row]) is matches, text
 
 
@@ -708,7 +712,7 @@ async def test_rows_with_a_label(world: Any, hivemind: Hivemind) -> None:
     for flags in (("-l", "tier=front"), ("-f", "label=tier=front"), ("-l", "app=web")):
         assert (await hivemind("ps", "--format", "{{.Name}}", *flags)).stdout == "web-1\n", flags
     refused = await hivemind("user", "ls", "-l", "tier=front")
-    assert (refused.exit_code, "these rows have no labels" in refused.output) == (Exit.USAGE, True), refused.output
+    assert (refused.exit_code, "these rows have no labels" in refused.output) == (ExitCode.USAGE, True), refused.output
 
 
 async def test_templates(world: Any, hivemind: Hivemind) -> None:
@@ -721,7 +725,7 @@ async def test_templates(world: Any, hivemind: Hivemind) -> None:
     assert json.loads(result.stdout)["name"] == "web"
     for flags in (["--format", "{{.Colour}}"], ["--format", "{{range .}}"], ["--filter", "web"], ["-f", "colour=red"]):
         result = await hivemind("app", "ls", *flags)
-        assert (result.exit_code, flags[0].lstrip("-")[0] in result.output) == (Exit.USAGE, True), result.output
+        assert (result.exit_code, flags[0].lstrip("-")[0] in result.output) == (ExitCode.USAGE, True), result.output
 
 
 async def test_variables_and_cores(world: Any, hivemind: Hivemind, tmp_path: Path) -> None:
@@ -742,7 +746,7 @@ async def test_variables_and_cores(world: Any, hivemind: Hivemind, tmp_path: Pat
         (["-e", "=1"], "--env"),
     ):
         result = await hivemind("run", "-d", *flags, "other")
-        assert (result.exit_code, word in result.output) == (Exit.USAGE, True), result.output
+        assert (result.exit_code, word in result.output) == (ExitCode.USAGE, True), result.output
 
 
 @pytest.mark.parametrize(
@@ -788,4 +792,4 @@ def test_files_of_other_commands(tmp_path: Path, text: str, hint: str) -> None:
     file = tmp_path / "file.yaml"
     file.write_text(text)
     result = CliRunner().invoke(cli, ["deploy", "-f", str(file)])
-    assert (result.exit_code, f"hivemind {hint} {file}" in result.output) == (Exit.USAGE, True), result.output
+    assert (result.exit_code, f"hivemind {hint} {file}" in result.output) == (ExitCode.USAGE, True), result.output

@@ -9,7 +9,7 @@ import pytest
 
 from hivemind.cli.compat.kubectl import split_by_kind
 from hivemind.terminal.json_path import fill_template, make_cells
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -132,7 +132,7 @@ async def test_several_kinds(world: Any, hivemind: Hivemind) -> None:
         "get deploy -o colours",
         "get deploy -o jsonpath-file=x",
     ):
-        assert (await hivemind(*typed.split())).exit_code == Exit.USAGE, typed
+        assert (await hivemind(*typed.split())).exit_code == ExitCode.USAGE, typed
 
 
 async def test_what_goes_with_an_app_is_deleted_with_it(world: Any, hivemind: Hivemind) -> None:
@@ -145,7 +145,7 @@ async def test_what_goes_with_an_app_is_deleted_with_it(world: Any, hivemind: Hi
 async def test_deletions_go_on_after_an_error(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("job", "create", "--name", "b", "--image", "x", "--suspended")).exit_code == 0
     result = await hivemind("delete", "job", "a", "b")
-    assert (result.exit_code, len(world.fsm.state.jobs)) == (Exit.NOT_FOUND, 0), result.output
+    assert (result.exit_code, len(world.fsm.state.jobs)) == (ExitCode.NOT_FOUND, 0), result.output
 
 
 async def test_the_notes_of_charts(world: Any, hivemind: Hivemind) -> None:

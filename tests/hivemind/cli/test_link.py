@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.support.tls_servers import Server, make_ca, server_context, serving
 
 CA, OTHER = make_ca(), make_ca()
@@ -63,15 +63,15 @@ def test_a_pinned_server_that_changes_gets_nothing(
     for env in ({}, {"HIVEMIND_TOKEN": "another"}, {"HIVEMIND_USERNAME": "a", "HIVEMIND_PASSWORD": "b"}):
         for command in (STATUS, login(node.url), ("logout",)):
             done = hivemind(*command, **env)
-            assert (done.exit_code, "login --ca-fingerprint" in done.stderr) == (Exit.CONNECTION, True), done.output
+            assert (done.exit_code, "login --ca-fingerprint" in done.stderr) == (ExitCode.CONNECTION, True), done.output
     assert node.requests == ["https"]
 
 
 def test_a_fingerprint_replaces_the_pin(hivemind: Any, node: Server, far: None, tmp_path: Path) -> None:
     hivemind(*login(node.url))
     node.tls = server_context(tmp_path, OTHER)
-    assert hivemind(*login(node.url, "--ca-fingerprint", "abc")).exit_code == Exit.USAGE
-    assert hivemind(*login(node.url, "--ca-fingerprint", CA.fingerprint)).exit_code == Exit.CONNECTION
+    assert hivemind(*login(node.url, "--ca-fingerprint", "abc")).exit_code == ExitCode.USAGE
+    assert hivemind(*login(node.url, "--ca-fingerprint", CA.fingerprint)).exit_code == ExitCode.CONNECTION
     assert hivemind(*login(node.url, "--ca-fingerprint", OTHER.fingerprint)).exit_code == 0
     assert hivemind(*STATUS).exit_code == 0
 
@@ -79,7 +79,7 @@ def test_a_fingerprint_replaces_the_pin(hivemind: Any, node: Server, far: None, 
 def test_the_token_of_a_pinned_cluster_reaches_no_other_node_in_clear(hivemind: Any, node: Server) -> None:
     hivemind(*login(node.url))
     with serving(None) as plain:
-        assert hivemind(*STATUS, "--server", plain.url).exit_code == Exit.CONNECTION
+        assert hivemind(*STATUS, "--server", plain.url).exit_code == ExitCode.CONNECTION
         assert hivemind(*STATUS, "--server", f"{plain.url},{node.url}").exit_code == 0
         assert plain.requests == []
 
@@ -89,7 +89,7 @@ def test_an_unknown_https_server_needs_a_person_or_a_fingerprint(
     hivemind: Any, node: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     done = hivemind(*login(node.secure_url))
-    assert (done.exit_code, CA.fingerprint in done.stderr) == (Exit.CONNECTION, True)
+    assert (done.exit_code, CA.fingerprint in done.stderr) == (ExitCode.CONNECTION, True)
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
     assert hivemind(*login(node.secure_url), typed="n\n").exit_code == 1
     assert node.requests == []
@@ -114,13 +114,13 @@ def test_a_released_login_is_pinned_once_its_node_speaks_tls(
     (tmp_path / ".hivemind/contexts.json").write_text(json.dumps(saved))
     assert CA.fingerprint in hivemind(*STATUS).stderr
     node.tls = None
-    assert hivemind(*STATUS).exit_code == Exit.CONNECTION
+    assert hivemind(*STATUS).exit_code == ExitCode.CONNECTION
     assert node.requests == ["https"]
 
 
 def test_a_script_that_does_not_know_the_ca_is_told_how_to_name_it(hivemind: Any, node: Server, far: None) -> None:
     done = hivemind(*STATUS, HIVEMIND_SERVER=node.url.replace("http:", "https:"), HIVEMIND_TOKEN="key")
-    assert (done.exit_code, node.requests) == (Exit.CONNECTION, [])
+    assert (done.exit_code, node.requests) == (ExitCode.CONNECTION, [])
     assert "set HIVEMIND_CA_FINGERPRINT to" in done.stderr
 
 
@@ -128,7 +128,7 @@ def test_scripts_without_a_login_use_tls(hivemind: Any, node: Server, far: None,
     script = {"HIVEMIND_SERVER": node.url, "HIVEMIND_TOKEN": "key"}
     assert hivemind(*STATUS, **script).stderr == ""
     assert hivemind(*STATUS, **script, HIVEMIND_CA_FINGERPRINT=CA.fingerprint).exit_code == 0
-    assert hivemind(*STATUS, **script, HIVEMIND_CA_FINGERPRINT=OTHER.fingerprint).exit_code == Exit.CONNECTION
+    assert hivemind(*STATUS, **script, HIVEMIND_CA_FINGERPRINT=OTHER.fingerprint).exit_code == ExitCode.CONNECTION
     assert node.requests == ["https", "https"]
     assert not (tmp_path / ".hivemind").exists()
 
@@ -136,7 +136,7 @@ def test_scripts_without_a_login_use_tls(hivemind: Any, node: Server, far: None,
 def test_a_new_cluster_on_loopback_replaces_the_pin(hivemind: Any, node: Server, tmp_path: Path) -> None:
     hivemind(*login(node.url))
     node.tls = server_context(tmp_path, OTHER)
-    assert hivemind(*login(node.secure_url)).exit_code == Exit.CONNECTION
+    assert hivemind(*login(node.secure_url)).exit_code == ExitCode.CONNECTION
     assert OTHER.fingerprint in hivemind(*login(node.url)).stderr
     assert hivemind(*STATUS).exit_code == 0
 
@@ -150,5 +150,5 @@ def test_only_on_loopback_does_wait_go_on_with_a_restored_cluster(
         request.getfixturevalue("far")
     hivemind(*login(node.url))
     node.tls = server_context(tmp_path, OTHER)
-    assert hivemind("wait", "--timeout", "60" if is_local else "1").exit_code == (0 if is_local else Exit.GENERAL)
+    assert hivemind("wait", "--timeout", "60" if is_local else "1").exit_code == (0 if is_local else ExitCode.GENERAL)
     assert (node.requests[1:], node.tokens_in_clear) == (["http"] if is_local else [], 0)

@@ -83,7 +83,7 @@ def test_an_image_has_its_other_name_while_it_is_pushed(engine: LocalEngine, mon
     lines = ({"status": "Pushed", "id": "a1"}, {"status": "Preparing"}, {"aux": {"Digest": "sha256:2"}})
     monkeypatch.setattr(Engine, "pushed", b"\r\n".join(json.dumps(line).encode() for line in lines))
     shown: list[str] = []
-    with engine.lend_name(NAME, engine.fetch_image_id("web:1"), lasting="web:2"):
+    with engine.temporary_tag(NAME, engine.fetch_image_id("web:1"), lasting="web:2"):
         assert engine.fetch_image_id(NAME) == "sha256:1"
         assert engine.push(NAME, LOGIN, shown.append) == "sha256:2"
     assert shown == ["a1: Pushed"]
@@ -100,7 +100,7 @@ def test_an_image_has_its_other_name_while_it_is_pushed(engine: LocalEngine, mon
 )
 def test_an_image_without_a_name_outlives_its_push(engine: LocalEngine, lasting: str, kept: str) -> None:
     """Also an interrupted one. ``docker build -q .`` makes such images."""
-    with pytest.raises(KeyboardInterrupt), engine.lend_name(NAME, "sha256:2", lasting=lasting):
+    with pytest.raises(KeyboardInterrupt), engine.temporary_tag(NAME, "sha256:2", lasting=lasting):
         raise KeyboardInterrupt
     assert Engine.names == {"web:1": "sha256:1", kept: "sha256:2"}
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from hivemind.cli.output.log_lines import LinesByTime, NamedLines
+from hivemind.cli.output.log_lines import LinePrefixer, LogMerger
 
 
 def test_lines_of_several_containers_stay_whole() -> None:
     written: list[tuple[str, bytes]] = []
-    logs = [NamedLines(name, lambda stream, data: written.append((stream, data))) for name in ("web-1", "")]
+    logs = [LinePrefixer(name, lambda stream, data: written.append((stream, data))) for name in ("web-1", "")]
     logs[0].feed("stdout", b"one\ntw")
     logs[1].feed("stderr", b"db-1 | ready\n")
     logs[0].feed("stdout", b"o\nlast")
@@ -25,7 +25,7 @@ def test_lines_are_sorted_by_time() -> None:
     remark = b"[hivemind: 3 older lines are left out]\n"
     first, second = b"2026-01-01T00:00:01.000Z ", b"2026-01-01T00:00:02.000Z "
     for timestamps in (False, True):
-        lines = LinesByTime(timestamps=timestamps)
+        lines = LogMerger(timestamps=timestamps)
         lines.add("stdout", b"web-1 | %ba | b\nweb-1 | %b\n" % (first, second))
         lines.add("stderr", b"%bdb-1 | %b2025-01-01 x\n" % (remark, first))
         first_shown, second_shown = (first, second) if timestamps else (b"", b"")

@@ -19,7 +19,7 @@ from consensus.commands import EndVerification
 from hivemind.cli.connection.session import Session
 from hivemind.cli.main import cli
 from hivemind.client import Client
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.api.conftest import World
 from tests.api.test_names import Alike, rows
 from tests.api.test_scopes import scoped
@@ -193,7 +193,7 @@ async def test_a_command_reaches_the_row_of_the_namespace(
 async def test_a_deploy_waits_for_the_app_of_its_namespace(world: Any, bridge: Bridge, hivemind: Hivemind) -> None:
     await world.deploy("web")
     result = await hivemind("app", "deploy", "--name", "web", "--image", "x", "-n", "shop", "--timeout", "1")
-    assert result.exit_code == Exit.GENERAL
+    assert result.exit_code == ExitCode.GENERAL
     assert "0 of 1 replicas are ready" in result.output
 
 
@@ -208,7 +208,7 @@ async def test_the_namespace_in_a_file(world: Any, hivemind: Hivemind, tmp_path:
         assert result.exit_code == 0, result.output
     assert set(world.fsm.state.apps) == {"web", "shop/web"}
     result = await hivemind(*deploy, "--namespace", "dev")
-    assert result.exit_code == Exit.USAGE
+    assert result.exit_code == ExitCode.USAGE
     assert "--namespace is 'dev', but `namespace` in the file is 'shop'" in result.output
 
 
@@ -243,7 +243,7 @@ async def test_an_empty_volume_name_never_means_the_volume_of_the_schedule(
     """For example, because a variable of a shell script is not set."""
     await Alike(world, "shop").make()
     result = await hivemind("volume", "backup-schedule", "restore", "shop/db", "--volume", "")
-    assert result.exit_code == Exit.NOT_FOUND, result.output
+    assert result.exit_code == ExitCode.NOT_FOUND, result.output
     assert not [path for method, path, _, _ in bridge.answers if method == "POST" and "/db/" in path]
 
 
@@ -262,7 +262,7 @@ async def test_a_refusal_to_create_names_the_command_that_changes(hivemind: Hive
     ):
         assert (await hivemind(*arguments)).exit_code == 0
         again = await hivemind(*arguments)
-        assert (again.exit_code, command in again.output) == (Exit.CONFLICT, True), again.output
+        assert (again.exit_code, command in again.output) == (ExitCode.CONFLICT, True), again.output
 
 
 @pytest.mark.slow
@@ -283,7 +283,7 @@ async def test_what_is_in_another_namespace_is_not_deleted_by_its_bare_name(worl
     ):
         result = await hivemind(*typed.split())
         command = full.replace("hivemind", "cli", 1)
-        assert (result.exit_code, f"`{command}`" in result.output) == (Exit.NOT_FOUND, True), result.output
+        assert (result.exit_code, f"`{command}`" in result.output) == (ExitCode.NOT_FOUND, True), result.output
     assert rows(world, "shop") == before
     result = await hivemind("app", "delete", "db")
     assert (result.exit_code, result.stderr) == (0, "note: 'db' is in namespace 'shop', not in 'default'\n")
@@ -315,7 +315,7 @@ async def test_the_id_of_a_run_never_leads_to_its_job(world: Any, hivemind: Hive
     """HTTP clients resolve the dots in a path."""
     await Alike(world, "default").make()
     result = await hivemind("job", "delete", "nightly", run)
-    assert (result.exit_code, "nightly" in world.fsm.state.jobs) == (Exit.NOT_FOUND, True), result.output
+    assert (result.exit_code, "nightly" in world.fsm.state.jobs) == (ExitCode.NOT_FOUND, True), result.output
 
 
 async def test_quiet_lists_print_names_that_commands_find(world: Any, hivemind: Hivemind) -> None:
@@ -337,7 +337,7 @@ async def test_users_of_one_namespace_need_not_name_it(world: Any, bridge: Bridg
 
 async def test_rm_deletes_no_app_in_place_of_its_service(hivemind: Hivemind) -> None:
     assert (await hivemind("app", "deploy", "--name", "web", "--image", "x", "-d")).exit_code == 0
-    assert (await hivemind("rm", "service/web")).exit_code == Exit.NOT_FOUND
+    assert (await hivemind("rm", "service/web")).exit_code == ExitCode.NOT_FOUND
     assert (await hivemind("app", "info", "web")).exit_code == 0
     assert (await hivemind("rm", "web")).exit_code == 0
 
@@ -356,7 +356,9 @@ async def test_names_of_docker_compose_are_explained(world: Any, hivemind: Hivem
         ("secret info my-shop_db -n my-shop", "db"),
     ):
         result = await hivemind(*typed.split())
-        assert (result.exit_code, f"try `-n my-shop {name}`" in result.stderr) == (Exit.NOT_FOUND, True), result.output
+        assert (result.exit_code, f"try `-n my-shop {name}`" in result.stderr) == (ExitCode.NOT_FOUND, True), (
+            result.output
+        )
     assert (await hivemind("volume", "info", "blog_db")).stderr == "hivemind: there is no volume 'blog_db'\n"
 
 
@@ -381,7 +383,7 @@ async def test_a_file_says_that_it_replaces_an_app_of_another_namespace(
             "hivemind.cli.connection.own_namespace.sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
         )
         unanswered = await hivemind(*deploy)
-    assert (unanswered.exit_code, "Continue?" in unanswered.stderr) == (Exit.GENERAL, True), unanswered.output
+    assert (unanswered.exit_code, "Continue?" in unanswered.stderr) == (ExitCode.GENERAL, True), unanswered.output
     assert rows(world, "shop") == before
     in_script = await hivemind(*deploy)
     assert (in_script.exit_code, "note: 'db' is in namespace 'shop'" in in_script.stderr) == (0, True), in_script.output

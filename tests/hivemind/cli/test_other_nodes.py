@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.hivemind.cli.test_link import CA, OTHER, STATUS, hivemind, login
 from tests.support import tls_servers
 from tests.support.tls_servers import server_context, serving
@@ -53,7 +53,7 @@ def test_strangers_get_nothing_when_no_member_is_left(hivemind, start, log_in):
     strangers = [start(None), start(OTHER)]
     power_off(log_in(*strangers))
     done = hivemind(*STATUS)
-    assert (done.exit_code, "no other node responds" in done.stderr) == (Exit.CONNECTION, True)
+    assert (done.exit_code, "no other node responds" in done.stderr) == (ExitCode.CONNECTION, True)
     assert [each.requests for each in strangers] == [[], []]
 
 
@@ -61,10 +61,10 @@ def test_commands_about_one_node_stay_with_it(hivemind, start, log_in):
     member = start(CA)
     node = log_in(member)
     power_off(node)
-    assert hivemind(*STATUS, "--server", node.url).exit_code == Exit.CONNECTION
-    assert hivemind(*STATUS, HIVEMIND_SERVER=node.url).exit_code == Exit.CONNECTION
-    assert hivemind("leave", "--yes").exit_code == Exit.CONNECTION
-    assert hivemind("wait", "--timeout", "0.2").exit_code == Exit.GENERAL
+    assert hivemind(*STATUS, "--server", node.url).exit_code == ExitCode.CONNECTION
+    assert hivemind(*STATUS, HIVEMIND_SERVER=node.url).exit_code == ExitCode.CONNECTION
+    assert hivemind("leave", "--yes").exit_code == ExitCode.CONNECTION
+    assert hivemind("wait", "--timeout", "0.2").exit_code == ExitCode.GENERAL
     assert member.requests == []
 
 
@@ -80,7 +80,7 @@ def test_a_write_whose_node_dies_is_not_sent_to_another(hivemind, start, log_in,
     monkeypatch.setattr(node, "block_on_close", False)
     monkeypatch.setattr("hivemind.client.failover.FIRST_PAUSE_S", 60.0)
     monkeypatch.setattr("hivemind.client.failover.LONGEST_PAUSE_S", 60.0)
-    assert hivemind("job", "run", "dump").exit_code == Exit.CONNECTION
+    assert hivemind("job", "run", "dump").exit_code == ExitCode.CONNECTION
     assert (node.requests.count("write"), member.requests) == (1, [])
 
 

@@ -30,11 +30,11 @@ from tests.tidy.sources import ROOT
 
 OWN = ("hivemind/__main__.py", "hivemind/cli/**/*.py", "hivemind/client/**/*.py", "hivemind/terminal/**/*.py")
 NOT_CALLED = {
-    "consensus.clock": {"read_steady_s": "the daemon's clock"},
+    "consensus.clock": {"monotonic_s": "the daemon's clock"},
     "consensus.durable": dict.fromkeys(("_remove_abandoned", "_lock", "sync_directory"), "Windows has another way"),
     "consensus.raft.storage": {"_lock": "opens a node's log"},
     "runtime.volumes.tar_writer": {"_find_data": "`count_hole_bytes` finds none"},
-    "hivemind.cli.commands.admin.files": {"warn_of_entries": "follows `require_linux`"},
+    "hivemind.cli.commands.admin.files": {"warn_of_failed_entries": "follows `require_linux`"},
     "hivemind.cli.commands.admin.restore": dict.fromkeys(
         ("_restore_file", "_restore_repository", "_show_stacks"), "follows `require_linux`"
     ),
@@ -261,8 +261,8 @@ def windows_paths(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("windows_paths")
 def test_paths_of_windows_get_slashes_and_those_of_containers_keep_them() -> None:
-    assert cp._parse_place(r"C:\site\.") == "C:/site/."
-    assert cp._parse_place("web-1:/data") == ("web-1", "/data")
+    assert cp._parse_path_argument(r"C:\site\.") == "C:/site/."
+    assert cp._parse_path_argument("web-1:/data") == ("web-1", "/data")
     assert volumes.expand_volume(r"C:\shop\conf:/etc/nginx/:ro", "web", Path())["target"] == "/etc/nginx"
     shop = PureWindowsPath(r"C:\shop")
     assert portable_files.make_relative(shop / "conf/a.conf", shop) == "conf/a.conf"

@@ -60,13 +60,15 @@ def test_each_request_names_the_schedule_that_the_user_means(
 ) -> None:
     named = set()
 
-    async def send(client: object, server: str, method: str, url: str, content: bytes | None, *_: Any) -> plain._Answer:
+    async def send(
+        client: object, server: str, method: str, url: str, content: bytes | None, *_: Any
+    ) -> plain._HttpResponse:
         fields = dict(parse_qsl(urlsplit(url).query)) | json.loads(content or "{}")
         assert fields["namespace"] == "copy"
         if name := fields.get("schedule"):
             named.add(name if "/" in name else f"copy/{name}")
         data = {"name": "db", "namespace": "copy", "volume": "data", "message": "Done", "loses_data": False}
-        return plain._Answer(200, {}, json.dumps({"success": True, "data": data}).encode())
+        return plain._HttpResponse(200, {}, json.dumps({"success": True, "data": data}).encode())
 
     monkeypatch.setattr(plain.PlainClient, "_send", send)
     monkeypatch.setattr(Client, "_send", send)

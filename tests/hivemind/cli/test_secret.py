@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 import pytest
 
-from hivemind.cli.commands.config.secret import _names
+from hivemind.cli.commands.config.secret import _map_secret_names
 from hivemind.cli.inputs.data_source import encode_field, read_secret
 
 
@@ -38,9 +38,9 @@ def test_bytes_that_are_no_text_are_sent_in_base64() -> None:
 
 
 def test_variables_become_names_of_secrets() -> None:
-    assert _names({"DB_PASSWORD": "x", "EMPTY": "", "_KEY": "y"}, "shop-") == {
+    assert _map_secret_names({"DB_PASSWORD": "x", "EMPTY": "", "_KEY": "y"}, "shop-") == {
         "shop-db_password": "DB_PASSWORD",
         "shop-key": "_KEY",
     }
     with pytest.raises(click.UsageError, match="A and a would be the same secret, 'a'"):
-        _names({"A": "1", "a": "2"}, "")
+        _map_secret_names({"A": "1", "a": "2"}, "")

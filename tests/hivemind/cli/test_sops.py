@@ -99,7 +99,7 @@ def test_a_damaged_file_is_refused_or_gives_the_same(name):
 
 _WORDS = ("yes", "N", "null", "~", "1e3", "0o17", "1_000", "22:22", "2020-01-02", "=", "a: b", "# c", " x ", "a\n\n")
 _TEXT = st.text(string.printable + "é\x85\xa0\u2028\ufeff\U0001f600") | st.sampled_from(_WORDS)
-_KEY = st.tuples(st.text("abnyz", min_size=1, max_size=3), st.sampled_from(("", "_unencrypted"))).map("".join)
+_KEY = st.tuples(st.text("abnyz", min_size=1, max_size=3), st.sampled_from(("", "_check_encryption"))).map("".join)
 _SCALAR = _TEXT | st.booleans() | st.none() | st.integers(-(2**63), 2**63 - 1)
 
 

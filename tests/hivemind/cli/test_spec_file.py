@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from api.routes.nouns import MODULES
-from hivemind.cli.inputs.spec_file import _WORD_FIELDS, read_body
+from hivemind.cli.inputs.spec_file import _FIELDS_ACCEPTING_OFF, read_body
 from hivemind.cli.specs.route_forms import add_domains
 from hivemind.cli.specs.short_forms import expand_short_forms
 
@@ -189,4 +189,6 @@ def test_all_fields_with_such_words_are_known() -> None:
 
     fields = [field for each in types.values() for field in each.get("properties", {}).items()]
     # A route's `probe` is a path or the word, so its schema lists no values.
-    assert {"probe", *(name for name, schema in fields if {"off", "no"} & set(words(schema)))} == set(_WORD_FIELDS)
+    assert {"probe", *(name for name, schema in fields if {"off", "no"} & set(words(schema)))} == set(
+        _FIELDS_ACCEPTING_OFF
+    )

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from api.formats.compose.model import ComposeService
-from api.formats.compose.service import ServiceMapping
+from api.formats.compose.service import ServiceTranslator
 from consensus.model.expansion import Allowance
 from consensus.model.mounts import ScratchMount
 from hivemind.cli.specs.mount_forms import parse_mounts
@@ -18,7 +18,7 @@ VALID = ("", "rw", "noexec", "exec", "size=1m", "mode=700", "mode=1777", "mode=0
 
 
 def map_service(text):
-    mapping = ServiceMapping("web", ComposeService(image="x", tmpfs=[text]), "shop", Allowance("ports"))
+    mapping = ServiceTranslator("web", ComposeService(image="x", tmpfs=[text]), "shop", Allowance("ports"))
     return mapping.make_app().scratch, mapping.notes
 
 

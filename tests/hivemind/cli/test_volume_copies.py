@@ -31,7 +31,7 @@ from consensus.model.copy_record import DumpLoad
 from consensus.queries.alerts import raise_alert
 from hivemind.cli.main import cli
 from hivemind.cli.output.replication import describe_failover, list_copy_notes
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from hivemind.watching import polling, replication
 from tests.api.copied_volumes import CopyWorld
 from tests.consensus.apply import test_backup
@@ -54,7 +54,7 @@ async def test_flags_reach_the_policy_and_warnings_go_to_standard_error(world: A
     assert (policy.copies, policy.max_loss_s, policy.failover, policy.pooled) == (2, 30, "manual", False)
     for flags, field in (((), "--copies"), (("--copies", "0"), "copies"), (("--max-loss", "soon"), "max_loss")):
         refused = await hivemind("volume", "update", "data", *flags)
-        assert (refused.exit_code, field in refused.stderr) == (Exit.USAGE, True)
+        assert (refused.exit_code, field in refused.stderr) == (ExitCode.USAGE, True)
 
 
 async def test_columns_and_details_of_copies_appear_only_with_copies(world: Any, hivemind: Any) -> None:
@@ -106,8 +106,8 @@ async def test_nothing_is_promoted_without_a_yes(world: Any, hivemind: Any, flag
     ("end", "code", "text"),
     [
         ("finish", 0, "is on node node-2 now: it has the data up to 2025-06-15T15:06:39Z; up to 1.0s of writes"),
-        ("delay", Exit.GENERAL, "no replica was promoted: node node-2 has no complete copy"),
-        ("none", Exit.GENERAL, "the promotion continues: `hivemind volume info data -n shop`"),
+        ("delay", ExitCode.GENERAL, "no replica was promoted: node node-2 has no complete copy"),
+        ("none", ExitCode.GENERAL, "the promotion continues: `hivemind volume info data -n shop`"),
     ],
 )
 async def test_a_promotion_waits_for_the_leader(world: Any, hivemind: Any, end: str, code: int, text: str) -> None:
@@ -135,7 +135,7 @@ async def test_a_promotion_waits_for_the_leader(world: Any, hivemind: Any, end: 
 async def test_a_move_shows_its_steps_and_can_be_cancelled(world: Any, hivemind: Any, bridge: Any) -> None:
     await world.copy("data", "wal")
     for words in ((), ("node-2", "--cancel")):
-        assert (await hivemind("volume", "move", "data", *words)).exit_code == Exit.USAGE
+        assert (await hivemind("volume", "move", "data", *words)).exit_code == ExitCode.USAGE
 
     async def cancel() -> None:
         # The read before the move, and two looks: the first one has been printed by then.
@@ -146,7 +146,7 @@ async def test_a_move_shows_its_steps_and_can_be_cancelled(world: Any, hivemind:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(cancel)
         moved = await hivemind("volume", "move", "data", "node-2")
-    assert moved.exit_code == Exit.CONFLICT
+    assert moved.exit_code == ExitCode.CONFLICT
     assert "data, wal: the latest changes go to node-2, while the apps run" in moved.stderr
     assert "a user cancelled the move" in moved.stderr
 
@@ -161,7 +161,7 @@ async def test_a_drain_that_times_out_names_the_volume_that_is_left(world: Any, 
     group = world.find_group("data")
     await world.do(DelayHandover(group.id, group.epoch, "no room"))
     drained = await hivemind("node", "drain", "node-1", "--wait", "--timeout", "0.5")
-    assert drained.exit_code == Exit.GENERAL
+    assert drained.exit_code == ExitCode.GENERAL
     assert "1 volume is left on node-1\n  data: volume data stays for now: no room" in drained.stderr
 
 
@@ -178,7 +178,7 @@ async def test_a_drain_waits_until_the_apps_answer_again(world: Any, hivemind: A
     async with trio.open_nursery() as nursery:
         nursery.start_soon(end_replica)
         drained = await hivemind("node", "drain", "node-1", "--wait", "--timeout", "3")
-    assert drained.exit_code == Exit.GENERAL
+    assert drained.exit_code == ExitCode.GENERAL
     assert "node-1 is empty, but not all of its apps are serving again" in drained.stderr
 
 
@@ -237,7 +237,7 @@ async def test_an_update_waits_for_its_replica(world: Any, hivemind: Any, monkey
         await world.do(ReportMirror(group.id, group.epoch, "node-2") if succeeds else late)
         assert await look()
 
-    monkeypatch.setattr(replication, "look_until", look_after_each_step)
+    monkeypatch.setattr(replication, "poll_until", look_after_each_step)
     done = await hivemind("volume", "update", "data", "--copies", "2")
     last = "volume data: replicated" if succeeds else "warning: volume data is not fully protected: no room"
     assert (done.exit_code, done.stderr.splitlines()[-2:]) == (0, ["volume data: replicating to node node-2", last])
@@ -253,6 +253,6 @@ async def test_a_manual_backup_follows_the_automatic_first_one(world: Any, hivem
         await world.do(EndBackup("nightly", 1, stored="x"))
         assert await look()
 
-    monkeypatch.setattr(polling, "look_until", end_first)
+    monkeypatch.setattr(polling, "poll_until", end_first)
     assert (await hivemind("volume", "backup-schedule", "run", "nightly")).exit_code == 0
     assert world.fsm.state.backup_schedules["nightly"].running.number == 2

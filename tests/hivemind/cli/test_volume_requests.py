@@ -33,11 +33,11 @@ def test_a_copy_may_take_days(monkeypatch: pytest.MonkeyPatch, command: str) -> 
         content: bytes | None,
         headers: Mapping[str, str],
         timeout_s: float,
-    ) -> plain._Answer:
+    ) -> plain._HttpResponse:
         if method == "POST":
             limits_s.append(timeout_s)
         data = {"name": "data", "volume": "data", "namespace": "default", "loses_data": False}
-        return plain._Answer(200, {}, json.dumps({"success": True, "data": data}).encode())
+        return plain._HttpResponse(200, {}, json.dumps({"success": True, "data": data}).encode())
 
     monkeypatch.setattr(plain.PlainClient, "_send", send)
     done = CliRunner().invoke(cli, ["--server", "http://127.0.0.1:9", *command.split()])

@@ -13,8 +13,8 @@ from typing import Any
 
 import httpx2
 
-from hivemind.cloud.driver import Order
-from hivemind.cloud.requests import Api, Authorise, Fault
+from hivemind.cloud.driver import InstanceRequest
+from hivemind.cloud.requests import Authorise, Fault, ProviderHttpClient
 
 OPERATION = "5b1f0e6c-2a7d-4932-8b1f-0e6c2a7d4932"
 URL = "http://cloud.test"
@@ -51,12 +51,12 @@ class Server:
     @asynccontextmanager
     async def api(
         self, fault: Callable[[httpx2.Response], Fault], authorise: Authorise | None = None
-    ) -> AsyncIterator[Api]:
+    ) -> AsyncIterator[ProviderHttpClient]:
         async def nothing(request: httpx2.Request) -> None:
             pass
 
         async with httpx2.AsyncClient(transport=httpx2.MockTransport(self)) as client:
-            yield Api("Cloud", client, authorise or nothing, fault, rng=random.Random(1))
+            yield ProviderHttpClient("Cloud", client, authorise or nothing, fault, rng=random.Random(1))
 
 
 @contextmanager
@@ -89,6 +89,6 @@ def served(server: Server, host: str) -> Iterator[str]:
             thread.join()
 
 
-def order(**more: Any) -> Order:
+def order(**more: Any) -> InstanceRequest:
     fields = {"name": "m1", "cluster": "c1", "operation": OPERATION, "instance_type": "small", **more}
-    return Order(**{"user_data": "#cloud-config\n", "script": "#!/bin/sh\n", **fields})
+    return InstanceRequest(**{"user_data": "#cloud-config\n", "script": "#!/bin/sh\n", **fields})

@@ -14,8 +14,8 @@ import pytest
 from api.interfaces.cloud_instance import CloudAway, CloudMissing, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import aws
-from hivemind.cloud.driver import Order
-from hivemind.cloud.requests import Api
+from hivemind.cloud.driver import InstanceRequest
+from hivemind.cloud.requests import ProviderHttpClient
 from tests.hivemind.cloud.ec2 import DEBIAN, ec2
 
 REGION = "eu-west-1"
@@ -35,7 +35,9 @@ class Account:
     def __init__(self, client: httpx2.AsyncClient, url: str) -> None:
         provider = CloudProvider(name="aws", provider_type="aws", region=REGION, endpoint=url)
         self.sent: list[dict[str, str]] = []
-        self.driver = aws.Ec2(provider, Api("AWS", client, self._sign, aws.fault, rng=random.Random(1)))
+        self.driver = aws.Ec2(
+            provider, ProviderHttpClient("AWS", client, self._sign, aws.parse_fault, rng=random.Random(1))
+        )
 
     async def _sign(self, request: httpx2.Request) -> None:
         self.sent.append(dict(parse_qsl(request.content.decode())))
@@ -43,7 +45,7 @@ class Account:
         async def key() -> aws.AwsKey:
             return aws.AwsKey("id", "secret")
 
-        await aws.signing(REGION, key)(request)
+        await aws.make_signer(REGION, key)(request)
 
 
 @pytest.fixture
@@ -53,9 +55,9 @@ async def account(moto: str) -> AsyncIterator[Account]:
         yield Account(client, moto)
 
 
-def order(**more: object) -> Order:
+def order(**more: object) -> InstanceRequest:
     fields = {"name": "m1", "cluster": "c1", "operation": OPERATION, "instance_type": "t3.micro", **more}
-    return Order(**{"image": DEBIAN, "user_data": "#cloud-config\n", "tags": {"Team": "web"}, **fields})
+    return InstanceRequest(**{"image": DEBIAN, "user_data": "#cloud-config\n", "tags": {"Team": "web"}, **fields})
 
 
 @pytest.mark.slow
@@ -141,7 +143,7 @@ async def test_a_machine_behind_an_internet_gateway_gets_a_public_address(accoun
 @pytest.mark.slow
 async def test_a_rehearsal_finds_mistakes(account: Account) -> None:
     (subnet, *_) = await account.driver.networks()
-    await account.driver.rehearse(order(image="", network=subnet.id, zone=subnet.zone))
+    await account.driver.perform_dry_run(order(image="", network=subnet.id, zone=subnet.zone))
     for change, expected in (
         ({"image": "", "instance_type": "t4g.micro"}, "image: required, because AWS has no Debian for 't4g.micro'"),
         ({"instance_type": "t4g.micro"}, "is for amd64, but 't4g.micro' has arm64"),
@@ -153,7 +155,7 @@ async def test_a_rehearsal_finds_mistakes(account: Account) -> None:
         ({"zone": "eu-west-1z", "network": subnet.id}, f"zone: expected '{subnet.zone}'"),
     ):
         with pytest.raises(CloudRefusal, match=expected):
-            await account.driver.rehearse(order(**change))
+            await account.driver.perform_dry_run(order(**change))
 
 
 async def test_lists_have_all_pages() -> None:
@@ -178,7 +180,7 @@ async def test_errors_have_the_words_of_the_provider(account: Account) -> None:
         await driver.create(order(network="subnet-none"))
     with pytest.raises(CloudRefusal, match="one key"):
         await driver.create(order(ssh_keys=["a", "b"]))
-    await driver.rehearse(order())
+    await driver.perform_dry_run(order())
     assert account.sent[-1]["DryRun"] == "true"
     assert await driver.instances() == []
 

@@ -14,7 +14,7 @@ import trio.testing
 
 from api.interfaces.cloud_instance import CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud.azure import Azure, fault
+from hivemind.cloud.azure import Azure, parse_fault
 from hivemind.cloud.driver import BrokenMachine
 from tests.hivemind.cloud.servers import OPERATION, URL, Server, order
 
@@ -133,7 +133,7 @@ async def driver(server: Manager) -> AsyncIterator[Azure]:
         return "s"
 
     provider = CloudProvider(name="a", provider_type="azure", region="eastus", project="g", endpoint=URL)
-    async with server.api(fault) as api:
+    async with server.api(parse_fault) as api:
         yield Azure(provider, api, subscription)
 
 
@@ -195,14 +195,14 @@ async def test_a_second_security_group_is_refused(server: Manager) -> None:
     provider = CloudProvider(
         name="a", provider_type="azure", region="r", project="s/g", firewalls=["a", "b"], endpoint=URL
     )
-    async with server.api(fault) as api:
+    async with server.api(parse_fault) as api:
         with pytest.raises(CloudRefusal, match="firewalls: Azure takes one"):
             await Azure(provider, api, None).check()
 
 
 @pytest.mark.slow
 async def test_a_rehearsal_finds_mistakes(driver: Azure) -> None:
-    await driver.rehearse(order(zone="1", network=SUBNET, firewalls=[f"{NETWORK}/networkSecurityGroups/nodes"]))
+    await driver.perform_dry_run(order(zone="1", network=SUBNET, firewalls=[f"{NETWORK}/networkSecurityGroups/nodes"]))
     for change, expected in (
         ({"zone": "2"}, "zone: 2 has no 'small'; it is in: 1"),
         ({"image": "Debian:debian-8:8:latest"}, "image: Azure has no 'Debian:debian-8:8:latest'"),
@@ -211,7 +211,7 @@ async def test_a_rehearsal_finds_mistakes(driver: Azure) -> None:
         ({"network": f"{SUBNET}2"}, "network: Azure has no"),
     ):
         with pytest.raises(CloudRefusal, match=expected):
-            await driver.rehearse(order(**change))
+            await driver.perform_dry_run(order(**change))
 
 
 def machine(state: str, code: str = "", message: str = "") -> dict[str, Any]:
@@ -249,4 +249,4 @@ async def test_refusals_have_azures_words(
     assert raised.value.instance.id == "uuid", "Azure keeps the failed machine"
 
     with pytest.raises(CloudRefusal, match="instance_type: 'huge' is not available in eastus"):
-        await driver.rehearse(order(instance_type="huge"))
+        await driver.perform_dry_run(order(instance_type="huge"))

@@ -19,9 +19,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.aws import AwsKey
-from hivemind.cloud.credentials import GoogleKey, MachineRole, Renewed, google_token
+from hivemind.cloud.credentials import ExpiringCache, GoogleKey, MachineRole, google_token
 from hivemind.cloud.drivers import Drivers
-from hivemind.cloud.guarded import Guarded
+from hivemind.cloud.guarded import ErrorTranslatingDriver
 from runtime.user_urls import UserUrls
 from tests.hivemind.cloud.servers import URL, Server, served
 
@@ -93,7 +93,7 @@ async def test_a_provider_that_does_not_end(autojump_clock: Any) -> None:
             await trio.sleep_forever()
 
     with pytest.raises(CloudAway, match="provider 'h' has not responded within 25 s"):
-        await Guarded("h", Slow()).types()
+        await ErrorTranslatingDriver("h", Slow()).types()
 
 
 async def test_metadata_servers_of_google_and_azure() -> None:
@@ -145,7 +145,7 @@ async def test_credentials_are_renewed_before_they_expire(autojump_clock: Any) -
         count += 1
         return AwsKey(str(count), "s"), 3600.0
 
-    key = Renewed(fetch)
+    key = ExpiringCache(fetch)
     assert [(await key()).key_id, (await key()).key_id] == ["1", "1"]
     await trio.sleep(3400)
     assert (await key()).key_id == "2"

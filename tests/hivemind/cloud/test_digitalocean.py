@@ -17,7 +17,7 @@ from jsonschema import Draft202012Validator
 
 from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud.digitalocean import DigitalOcean, fault
+from hivemind.cloud.digitalocean import DigitalOcean, parse_fault
 from tests.hivemind.cloud.servers import OPERATION, URL, Server, order
 
 DOCUMENT: dict[str, Any] = json.loads(Path(__file__).with_name("digitalocean.json").read_text())
@@ -108,7 +108,7 @@ def server() -> Droplets:
 @pytest.fixture
 async def driver(server: Droplets) -> AsyncIterator[DigitalOcean]:
     provider = CloudProvider(name="do", provider_type="digitalocean", region=REGION, secret="t", endpoint=URL)
-    async with server.api(fault) as api:
+    async with server.api(parse_fault) as api:
         yield DigitalOcean(provider, api)
 
 
@@ -157,9 +157,9 @@ async def test_offers(driver: DigitalOcean) -> None:
     ],
 )
 async def test_a_rehearsal_finds_mistakes(driver: DigitalOcean, change: dict[str, Any], expected: str) -> None:
-    await driver.rehearse(order(instance_type="s-1"))
+    await driver.perform_dry_run(order(instance_type="s-1"))
     with pytest.raises(CloudRefusal, match=expected):
-        await driver.rehearse(order(**{"instance_type": "s-1", **change}))
+        await driver.perform_dry_run(order(**{"instance_type": "s-1", **change}))
 
 
 async def test_limits_are_kept(server: Droplets, driver: DigitalOcean, autojump_clock: trio.testing.MockClock) -> None:

@@ -49,7 +49,7 @@ async def test_the_default_image_is_the_newest_debian(
 ) -> None:
     server = SERVERS[kind](releases)
     async with open_driver(kind, server) as driver:
-        await driver.rehearse(order(instance_type=TYPES[kind]))
+        await driver.perform_dry_run(order(instance_type=TYPES[kind]))
         assert list_orders(server) == []
         await driver.create(order(instance_type=TYPES[kind]))
     (body,) = list_orders(server)
@@ -61,7 +61,7 @@ async def test_the_default_image_is_the_newest_debian(
 async def test_without_a_debian_nothing_is_ordered(kind: str) -> None:
     server = SERVERS[kind](())
     async with open_driver(kind, server) as driver:
-        for step in (driver.rehearse, driver.create):
+        for step in (driver.perform_dry_run, driver.create):
             with pytest.raises(CloudRefusal, match=r"image: required, because \w+ has no Debian for"):
                 await step(order(instance_type=TYPES[kind]))
     assert list_orders(server) == []
@@ -74,10 +74,10 @@ async def test_a_rehearsal_names_the_field_whose_value_the_provider_lacks(kind: 
     asked = order(**{"instance_type": TYPES[kind], field: ["404"] if field.endswith("s") else "404"})
     async with open_driver(kind, SERVERS[kind]()) as driver:
         if is_free:
-            await driver.rehearse(asked)
+            await driver.perform_dry_run(asked)
             return
         with pytest.raises(CloudRefusal, match=f"^{field}: "):
-            await driver.rehearse(asked)
+            await driver.perform_dry_run(asked)
 
 
 class Failing(Server):

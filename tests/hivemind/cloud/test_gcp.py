@@ -14,7 +14,7 @@ import trio.testing
 
 from api.interfaces.cloud_instance import CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud.gcp import Gcp, fault
+from hivemind.cloud.gcp import Gcp, parse_fault
 from tests.hivemind.cloud.servers import OPERATION, URL, Server, order
 
 BASE = "https://www.googleapis.com/compute/v1/projects/p"
@@ -109,7 +109,7 @@ async def driver(server: Zones) -> AsyncIterator[Gcp]:
         return "p"
 
     provider = CloudProvider(name="g", provider_type="gcp", region="europe-west1", endpoint=URL)
-    async with server.api(fault) as api:
+    async with server.api(parse_fault) as api:
         yield Gcp(provider, api, project)
 
 
@@ -168,7 +168,7 @@ async def test_quotas_are_errors_of_the_operation(
 
 
 async def test_mistakes_are_named(driver: Gcp) -> None:
-    await driver.rehearse(order())
+    await driver.perform_dry_run(order())
     for change, expected in (
         ({"zone": "us-east1-b"}, "zone: europe-west1 has no 'us-east1-b'"),
         ({"tags": {"Environment": "x"}}, "tags: Google takes lowercase letters"),
@@ -180,4 +180,4 @@ async def test_mistakes_are_named(driver: Gcp) -> None:
         ({"disk_size_gb": 9}, "disk_size_gb: the image needs a disk of 10 GB, got 9 GB"),
     ):
         with pytest.raises(CloudRefusal, match=expected):
-            await driver.rehearse(order(**change))
+            await driver.perform_dry_run(order(**change))

@@ -16,7 +16,7 @@ import trio.testing
 from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.driver import BrokenMachine
-from hivemind.cloud.hetzner import Hetzner, fault
+from hivemind.cloud.hetzner import Hetzner, parse_fault
 from tests.hivemind.cloud.servers import OPERATION, URL, Server, order
 
 TYPE = {
@@ -142,7 +142,7 @@ def server() -> Servers:
 @pytest.fixture
 async def driver(server: Servers) -> AsyncIterator[Hetzner]:
     provider = CloudProvider(name="h", provider_type="hetzner", region="fsn1", secret="t", endpoint=URL)
-    async with server.api(fault) as api:
+    async with server.api(parse_fault) as api:
         yield Hetzner(provider, api)
 
 
@@ -196,9 +196,9 @@ async def test_offers(driver: Hetzner) -> None:
     ],
 )
 async def test_a_rehearsal_finds_mistakes(driver: Hetzner, change: dict[str, Any], expected: str) -> None:
-    await driver.rehearse(order(instance_type="cx11"))
+    await driver.perform_dry_run(order(instance_type="cx11"))
     with pytest.raises(CloudRefusal, match=expected):
-        await driver.rehearse(order(**{"instance_type": "cx11", **change}))
+        await driver.perform_dry_run(order(**{"instance_type": "cx11", **change}))
 
 
 def error(status: int, code: str, **headers: str) -> httpx2.Response:

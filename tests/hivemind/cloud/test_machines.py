@@ -21,12 +21,12 @@ from consensus.model.copy_record import CopyName, LiveCopy
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
-from consensus.queries.machine_order import JOIN_WITHIN_S, make_machine_order
+from consensus.queries.machine_order import JOIN_WITHIN_S, make_machine_request
 from consensus.queries.machine_progress import make_stage_report
 from consensus.replica.proposer import Committed
-from hivemind.cloud.driver import BrokenMachine, Order
+from hivemind.cloud.driver import BrokenMachine, InstanceRequest
 from hivemind.cloud.machines import CloudMachines
-from hivemind.cloud.pools.spare import data_on
+from hivemind.cloud.pools.spare import describe_data_at_risk
 from tests.consensus.making import CLUSTER, Feed, facts, spec
 from tests.sim.orchestrator_world import Leadership
 
@@ -47,7 +47,7 @@ class World:
         self.feed.accepted(c.CreateCloudProvider(CloudProvider(name="cloud", provider_type="aws", region="r")))
         self.late_s = late_s
         self.answers: list[tuple[CloudError, bool]] = []
-        self.made: list[tuple[float, Instance, Order]] = []
+        self.made: list[tuple[float, Instance, InstanceRequest]] = []
         self.asked: list[float] = []
         self.deleted: dict[str, float] = {}
         self.refusal: CloudError | None = None
@@ -65,7 +65,7 @@ class World:
     async def driver(self, provider: CloudProvider) -> Any:
         return self
 
-    async def create(self, order: Order) -> Instance:
+    async def create(self, order: InstanceRequest) -> Instance:
         self.asked.append(trio.current_time())
         await trio.sleep(1.0)
         error, exists = self.answers.pop(0) if self.answers else (None, True)
@@ -109,7 +109,7 @@ class World:
 
     def order(self, name: str = "m1", operation: str = "op1", **more: Any) -> None:
         fields = {"operation": operation, "key": b"key", "now_s": self.now_s(), "scheme": "http", **more}
-        self.feed.accepted(make_machine_order(self.feed.state, name, SPEC, **fields))
+        self.feed.accepted(make_machine_request(self.feed.state, name, SPEC, **fields))
 
     def fsm(self, name: str = "m1") -> CloudMachine:
         return self.feed.state.cloud_machines[name]
@@ -390,7 +390,7 @@ async def test_a_machine_with_the_volume_of_a_global_app_stays(autojump_clock: t
     world.feed.accepted(c.CreateVolume(Volume(name="spool", created_at_s=0.0, node_id="n1")))
     copy = LiveCopy(id="spool@n9", volume="spool", node_id="n9", engine_name="spool-9", status="present")
     state = replace(world.feed.state, live_copies=world.feed.state.live_copies.set(copy.id, copy))
-    assert data_on(state, "n9") == "it has the data of volume spool"
+    assert describe_data_at_risk(state, "n9") == "it has the data of volume spool"
 
 
 async def test_a_machine_with_a_copy_stays_until_another_node_has_one(autojump_clock: trio.testing.MockClock) -> None:

@@ -17,9 +17,9 @@ import trio.testing
 from api.interfaces.cloud_instance import InstanceType, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import aws_prices, azure_prices
-from hivemind.cloud.aws import AwsKey, endpoint, signing
+from hivemind.cloud.aws import AwsKey, endpoint, make_signer
 from hivemind.cloud.drivers import Drivers
-from hivemind.cloud.prices import FETCH_WITHIN_S, KEEP_S, PATIENCE_S, RETRY_S, Price, PriceList, Prices
+from hivemind.cloud.prices import CACHE_TTL_S, FETCH_TIMEOUT_S, PRICE_WAIT_S, RETRY_S, Price, PriceList, Prices
 from runtime.user_urls import UserUrls
 from tests.hivemind.cloud.servers import URL, Server, served
 
@@ -63,7 +63,7 @@ async def test_prices_of_aws() -> None:
         return AwsKey("id", "secret")
 
     region = aws_prices.api_region("eu-west-1")
-    async with Server({"POST /": products}).api(aws_prices.fault, signing(region, key, "pricing")) as api:
+    async with Server({"POST /": products}).api(aws_prices.parse_fault, make_signer(region, key, "pricing")) as api:
         found = await aws_prices.Ec2Prices("eu-west-1", f"{URL}/", api).fetch()
     expected = {"t3.micro": 0.0114, "m5.large": 0.107, "m5.metal": 5.136}
     assert found == {name: Price(price, "USD") for name, price in expected.items()}
@@ -127,7 +127,7 @@ async def test_prices_of_azure() -> None:
         ]
         return {"Items": items, "NextPageLink": f"{URL}/api/retail/prices?$skip=1000", "Count": 1000}
 
-    async with Server({"GET /api/retail/prices": page}).api(azure_prices.fault) as api:
+    async with Server({"GET /api/retail/prices": page}).api(azure_prices.parse_fault) as api:
         found = await azure_prices.AzurePrices("westeurope", f"{URL}/api/retail/prices", api).fetch()
     assert found == {"Standard_F2s": Price(0.119, "USD"), "Standard_F4s": Price(0.25, "USD")}
 
@@ -150,7 +150,7 @@ class Shop:
 
     async def offered(self) -> OfferedTypes:
         self.list.refresh()
-        await self.list.wait(PATIENCE_S)
+        await self.list.wait(PRICE_WAIT_S)
         return self.list.add_to(TYPES)
 
 
@@ -163,7 +163,7 @@ async def test_prices_are_kept_for_a_day(autojump_clock: trio.testing.MockClock,
     assert (shop.asked, trio.current_time()) == (1, 1.0)
     # Later, the old ones are used until there are new ones, or if there are none.
     for shop.prices, expected in ((None, 0.1), ({"small": Price(0.2, "USD")}, 0.2)):
-        await trio.sleep(KEEP_S)
+        await trio.sleep(CACHE_TTL_S)
         begun_s = trio.current_time()
         assert (await shop.offered()).types[0].hourly_price == 0.1
         assert trio.current_time() == begun_s
@@ -181,9 +181,9 @@ async def test_a_silent_price_list_delays_the_first_answer_only(
         offered = await shop.offered()
         assert (offered.types, offered.price_problem != "") == (TYPES, True)
         await trio.sleep(10)
-    assert trio.current_time() == PATIENCE_S + 20 * 10
+    assert trio.current_time() == PRICE_WAIT_S + 20 * 10
     shop.takes_s = 1.0
-    await trio.sleep(FETCH_WITHIN_S + RETRY_S)
+    await trio.sleep(FETCH_TIMEOUT_S + RETRY_S)
     await shop.offered()
     await trio.sleep(1.1)
     assert (await shop.offered()).types[0].hourly_price == 0.1
@@ -225,7 +225,7 @@ async def test_types_have_prices_if_the_account_may_ask_for_them(may: bool) -> N
     with served(Server({"POST /": answer}), "127.0.0.1") as url:
         async with drivers("id:secret") as made:
             provider = CloudProvider(name="a", provider_type="aws", region="eu-west-1", secret="s", endpoint=url)
-            offered = await made.types(provider, patience_s=PATIENCE_S)
+            offered = await made.types(provider, patience_s=PRICE_WAIT_S)
     (kind,) = offered.types
     if may:
         assert (kind.hourly_price, kind.currency, offered.price_problem) == (0.0114, "USD", "")

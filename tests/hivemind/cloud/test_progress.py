@@ -16,7 +16,7 @@ from api.app import create_app
 from consensus import commands
 from consensus.model.cloud_machine import MachinePhase, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
-from consensus.queries.machine_order import derive_token_secret, make_machine_order
+from consensus.queries.machine_order import derive_token_secret, make_machine_request
 from hivemind.cloud import progress, user_data
 from hivemind.installation.script import script
 from tests.api.conftest import World
@@ -96,7 +96,7 @@ async def test_a_node_stores_the_reports_of_a_machine_with_its_token() -> None:
     await world.propose(commands.CreateCloudProvider(CloudProvider(name="c", provider_type="aws", region="r")))
     spec = MachineSpec(provider="c", instance_type="small")
     fields: dict[str, Any] = {"operation": "op1", "key": b"key", "now_s": 0.0, "scheme": "http"}
-    await world.propose(make_machine_order(world.fsm.state, "m1", spec, **fields))
+    await world.propose(make_machine_request(world.fsm.state, "m1", spec, **fields))
     await world.propose(commands.ReportCloudMachine(name="m1", operation="op1", phase=MachinePhase.CREATED))
     client = create_app(world.deps).test_client()
 

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.node import NodeStatus
-from consensus.model.task import HOLDER, TaskState
-from hivemind.cluster.broken_connections import BrokenConnections, reset_replaced_writers
+from consensus.model.task import NETWORK_HOLDER, TaskState
+from hivemind.cluster.broken_connections import ConnectionResetter, reset_replaced_writers
 from runtime.tasks.status import interrupted
 from tests.consensus.making import running, spec
 from tests.hivemind.orchestrator.test_volume_groups import make_copied
@@ -31,7 +31,7 @@ class Daemon:
 
     def __init__(self, nursery, cluster, caught_up=trio.lowlevel.checkpoint, also=()):
         self.reset, self.tickled, self._also = set(), set(), also
-        nursery.start_soon(BrokenConnections(cluster.fsm, "n3", NoMachineOff(), self._note, caught_up).run)
+        nursery.start_soon(ConnectionResetter(cluster.fsm, "n3", NoMachineOff(), self._note, caught_up).run)
 
     async def _note(self, subnets, spared):
         known = (OLD, OLD6, *self._also)
@@ -170,7 +170,7 @@ async def test_clients_are_tickled_when_a_replica_is_back_at_the_address_of_its_
     cluster = make_serving()
     (task,) = cluster.tasks("db")
     cluster.accepted(
-        c.ReportTasks("n1", [c.TaskReport(task.id, interrupted(task.status), None, {HOLDER: task.status})])
+        c.ReportTasks("n1", [c.TaskReport(task.id, interrupted(task.status), None, {NETWORK_HOLDER: task.status})])
     )
     assert cluster.tasks("db")[0].addresses == (OLD, OLD6)
     daemon = Daemon(nursery, cluster)

@@ -10,7 +10,14 @@ import trio
 from consensus.log.entry import MAX_ENTRY_BYTES
 from consensus.raft import Leadership, NotLeader, OutcomeUnknown, QueueFull
 from consensus.replica.proposer import NotAccepted
-from hivemind.cluster.forwarding import BATCH_BYTES, BATCH_ENTRIES, BATCH_SERVICE, MAX_PIECES, SERVICE, Forwarding
+from hivemind.cluster.forwarding import (
+    BATCH_BYTES,
+    BATCH_ENTRIES,
+    BATCH_SERVICE,
+    MAX_CHUNKS,
+    SERVICE,
+    ProposalForwarder,
+)
 from hivemind.peer.messages import plain_copy
 from runtime.peers.errors import PeerRefusal, PeerTimeout, PeerUnreachable
 
@@ -70,8 +77,8 @@ class FakeCalls:
         return {}
 
 
-def forwarding(raft: FakeRaft, calls: FakeCalls | None = None) -> Forwarding:
-    return Forwarding(raft, calls or FakeCalls())  # type: ignore[arg-type]
+def forwarding(raft: FakeRaft, calls: FakeCalls | None = None) -> ProposalForwarder:
+    return ProposalForwarder(raft, calls or FakeCalls())  # type: ignore[arg-type]
 
 
 async def test_the_leader_proposes_each_piece_itself_in_order() -> None:
@@ -163,11 +170,11 @@ async def test_the_node_that_forwarded_learns_of_the_commit_at_once() -> None:
         None,
         {},
         {"pieces": "x", "timeout_s": 1.0},
-        {"pieces": [b"x"] * (MAX_PIECES + 1), "timeout_s": 1.0},
+        {"pieces": [b"x"] * (MAX_CHUNKS + 1), "timeout_s": 1.0},
         {"pieces": [bytes(MAX_ENTRY_BYTES + 1)], "timeout_s": 1.0},
     ],
 )
-@pytest.mark.parametrize("handler", [Forwarding.serve, Forwarding.serve_batch])
+@pytest.mark.parametrize("handler", [ProposalForwarder.serve, ProposalForwarder.serve_batch])
 async def test_a_malformed_proposal_is_certainly_not_applied(handler: Any, body: Any) -> None:
     raft = FakeRaft(leader_id="n1", leads=True)
     with pytest.raises(PeerRefusal) as caught:
@@ -186,7 +193,7 @@ class Leader:
         if has_batches:
             self.handlers[BATCH_SERVICE] = serving.serve_batch
         self.sent: list[list[bytes]] = []
-        self.follower = Forwarding(FakeRaft(leader_id="n2"), self)  # type: ignore[arg-type]
+        self.follower = ProposalForwarder(FakeRaft(leader_id="n2"), self)  # type: ignore[arg-type]
         self.fates: dict[bytes, str] = {}
 
     async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float) -> Any:

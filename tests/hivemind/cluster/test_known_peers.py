@@ -12,7 +12,7 @@ from consensus.model.node import NodeFacts
 from consensus.replica.proposer import LocalProposer
 from hivemind.cluster import known_peers
 from hivemind.cluster.addresses import AddressBook
-from hivemind.cluster.known_peers import PeerKeeper
+from hivemind.cluster.known_peers import KnownPeersWriter
 from tests.consensus.making import founded_machine
 from tests.support.waiting import wait_until_async
 
@@ -37,7 +37,7 @@ async def test_the_addresses_of_the_start_are_replaced_by_those_of_the_state(tmp
     proposer = LocalProposer(fsm, now_s=lambda: 1.0)
     at_start = [("n1", "192.0.2.1", 7946)]
     async with trio.open_nursery() as nursery:
-        await nursery.start(PeerKeeper(tmp_path, fsm, at_start).run)
+        await nursery.start(KnownPeersWriter(tmp_path, fsm, at_start).run)
         assert known_peers.load(tmp_path) == at_start
         await proposer.propose(AddNode(node_id="n1", facts=facts("192.0.2.1")))
         await proposer.propose(AddNode(node_id="n2", facts=facts("192.0.2.2")))
@@ -57,5 +57,5 @@ async def test_a_missing_or_damaged_file_counts_as_empty(tmp_path: Path) -> None
     (tmp_path / known_peers.FILE).write_bytes(b"\xc1junk")
     assert known_peers.load(tmp_path) == []
     async with trio.open_nursery() as nursery:
-        await nursery.start(PeerKeeper(tmp_path / "nowhere", founded_machine(), [("n1", "192.0.2.1", 7946)]).run)
+        await nursery.start(KnownPeersWriter(tmp_path / "nowhere", founded_machine(), [("n1", "192.0.2.1", 7946)]).run)
         nursery.cancel_scope.cancel()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hivemind.cluster.state_check import differing
+from hivemind.cluster.state_check import find_diverged_nodes
 
 A, B, C = b"a", b"b", b"c"
 
@@ -26,4 +26,4 @@ A, B, C = b"a", b"b", b"c"
 def test_the_nodes_that_differ_and_where_to_get_the_right_state(
     chains: dict[str, bytes], expected: dict[str, str]
 ) -> None:
-    assert differing(chains, ["l", "v", "w"], "l") == expected
+    assert find_diverged_nodes(chains, ["l", "v", "w"], "l") == expected

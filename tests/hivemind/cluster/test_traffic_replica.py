@@ -12,11 +12,11 @@ from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.cluster.broken_connections import BrokenConnections
+from hivemind.cluster.broken_connections import ConnectionResetter
 from hivemind.cluster.gossip_meta import GossipMeta, Intent, pack
 from hivemind.cluster.lost_machines import LostMachines
 from hivemind.cluster.silent_nodes import SETTLE_S, SilentNodes
-from hivemind.cluster.traffic_replica import LOOK_S, TrafficReplica, with_observations
+from hivemind.cluster.traffic_replica import POLL_S, TrafficReplica, with_observations
 from membership import Member, MemberState
 from tests.consensus.making import Feed, facts, spec
 
@@ -70,7 +70,7 @@ class Gossip:
         self.members["b"] = Member("b", "10.9.0.2", 7946, 1, state, meta, 1, now_s)
         self._changed.set()
         self._changed = trio.Event()
-        await trio.sleep(2 * LOOK_S)
+        await trio.sleep(2 * POLL_S)
 
 
 def mirrored(
@@ -105,7 +105,7 @@ async def test_observations_count_until_the_leader_has_them(autojump_clock, nurs
     assert endpoints(traffic.state) == {"10.0.1.9", "10.0.2.2", "10.0.2.3"}
     feed.accepted(c.ReportTasks(node_id="a", reports=list(reports.values())))
     reports.clear()
-    await trio.sleep(2 * LOOK_S)
+    await trio.sleep(2 * POLL_S)
     assert traffic.state is feed.state
     index = traffic.watch.index
     running(feed, "new", a="10.0.1.3")
@@ -132,7 +132,7 @@ async def test_a_suspected_node_gets_no_traffic_until_it_is_heard_again(autojump
         await gossip.tell(state)
         assert endpoints(traffic.state) == WITHOUT_B
     running(feed, "new", a="10.0.1.3")
-    await trio.sleep(2 * LOOK_S)
+    await trio.sleep(2 * POLL_S)
     assert endpoints(traffic.state) == {*WITHOUT_B, "10.0.1.3"}
     await gossip.tell(MemberState.ALIVE)
     assert traffic.state is feed.state
@@ -147,7 +147,7 @@ async def test_a_machine_that_has_started_again_gets_time_to_report(autojump_clo
     await trio.sleep(10 * SETTLE_S)
     assert endpoints(traffic.state) == WITHOUT_B, "it has not reached a leader yet"
     feed.accepted(c.StartNode(node_id="b", boot_id="2", facts=facts(2)))
-    await trio.sleep(2 * LOOK_S)
+    await trio.sleep(2 * POLL_S)
     assert traffic.state is feed.state
 
 
@@ -167,7 +167,7 @@ async def test_the_verdict_of_a_leader_ends_the_observation(autojump_clock, nurs
     feed, gossip, traffic = await start_watching(nursery)
     await gossip.tell(MemberState.SUSPECT)
     feed.accepted(c.SetNodeStatus(node_id="b", expected=NodeStatus.READY, status=NodeStatus.LOST))
-    await trio.sleep(2 * LOOK_S)
+    await trio.sleep(2 * POLL_S)
     assert traffic.state is feed.state
 
 
@@ -207,7 +207,7 @@ async def test_connections_to_a_silent_machine_are_reset_without_a_leader(autoju
     silent = SilentNodes(feed.fsm, lambda: gossip.members, gossip.changed, restart_grace_s=60)
     machines = LostMachines(feed.fsm, "a", ping, silent)
     nursery.start_soon(machines.run)
-    nursery.start_soon(BrokenConnections(feed.fsm, "a", machines, note_reset, trio.sleep_forever).run)
+    nursery.start_soon(ConnectionResetter(feed.fsm, "a", machines, note_reset, trio.sleep_forever).run)
     await gossip.tell(MemberState.DEAD)
     await trio.sleep(30)
     assert reset == set(), "only its daemon is away"

@@ -30,11 +30,11 @@ from consensus.queries import sealed
 from consensus.replica.proposer import LocalProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.data_keys import DataKeys
-from hivemind.credentials.identity_keeper import IdentityKeeper
+from hivemind.credentials.identity_keeper import IdentityStore
 from hivemind.credentials.member_key_rotation import MemberKeyRotation
 from hivemind.credentials.sealing import MemberKeys, unseal
 from hivemind.credentials.secret_values import SecretValues
-from hivemind.lifecycle.founding import found_cluster
+from hivemind.lifecycle.founding import init_cluster
 from hivemind.peer.identity import Identity
 from runtime.peers.errors import PeerUnreachable
 from tests.consensus.making import facts
@@ -69,7 +69,7 @@ class Node:
     ) -> None:
         folder.mkdir()
         identity.save(folder)
-        self.folder, self.keeper = folder, IdentityKeeper(identity, folder)
+        self.folder, self.keeper = folder, IdentityStore(identity, folder)
         self.keys = MemberKeys(lambda: self.keeper.identity.member_keys)
         channel: Any = Channel(identity.node_id, channels)
         self.rotation = MemberKeyRotation(self.keeper, fsm, proposer, channel, lambda: NOW_S)
@@ -92,14 +92,14 @@ async def hash_password(password: str) -> str:
 async def nodes(tmp_path: Path) -> Cluster:
     fsm, channels = StateMachine(), Channels()
     proposer = LocalProposer(fsm, now_s=lambda: NOW_S)
-    founding = await found_cluster("n1", admin_password="x", hash_password=hash_password, now_s=NOW_S)
+    founding = await init_cluster("n1", admin_password="x", hash_password=hash_password, now_s=NOW_S)
     await proposer.propose(founding.command)
     made = []
     for number in (1, 2):
         about, name = facts(number), f"n{number}"
         await proposer.propose(AddNode(name, about))
         await proposer.propose(StartNode(name, "b", about))
-        own = await found_cluster(name, admin_password="x", hash_password=hash_password, now_s=NOW_S)
+        own = await init_cluster(name, admin_password="x", hash_password=hash_password, now_s=NOW_S)
         identity = replace(own.identity, member_key=founding.identity.member_key)
         made.append(Node(identity, tmp_path / name, fsm, proposer, channels))
     key = made[0].keys

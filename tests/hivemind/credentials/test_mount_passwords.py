@@ -9,7 +9,7 @@ from consensus import commands as c
 from consensus.log.features import LEVEL
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
-from hivemind.credentials.mount_passwords import CHECK_S, MountPasswordSealer
+from hivemind.credentials.mount_passwords import POLL_INTERVAL_S, MountPasswordSealer
 from tests.api.conftest import World
 from tests.runtime.volumes.test_passwords import KEYS, create_with
 
@@ -33,14 +33,14 @@ async def test_backups_lose_the_password_and_the_engine_keeps_it(autojump_clock)
     sealer = MountPasswordSealer(world.fsm, world.proposer, leads=lambda: True, seal=KEYS.seal)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(sealer.run)
-        await trio.sleep(1.5 * CHECK_S)
+        await trio.sleep(1.5 * POLL_INTERVAL_S)
         assert b"tulip" in world.fsm.freeze()(), "older nodes must be able to mount the volume"
         facts = replace(world.fsm.state.nodes["node-1"].facts, feature_level=LEVEL)
         await world.propose(c.StartNode(node_id="node-1", boot_id="b2", facts=facts))
         await world.propose(c.RaiseFeatureLevel(LEVEL))
-        await trio.sleep(CHECK_S)
+        await trio.sleep(POLL_INTERVAL_S)
         index = world.fsm.index
-        await trio.sleep(CHECK_S)
+        await trio.sleep(POLL_INTERVAL_S)
         nursery.cancel_scope.cancel()
     volumes = world.fsm.state.volumes
     assert b"tulip" not in world.fsm.freeze()()

@@ -11,9 +11,9 @@ import trio.testing
 
 from consensus.replica.proposer import LocalProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.credentials.identity_keeper import IdentityKeeper
-from hivemind.credentials.renewal import Renewal
-from hivemind.lifecycle.founding import found_cluster
+from hivemind.credentials.identity_keeper import IdentityStore
+from hivemind.credentials.renewal import CertificateRenewer
+from hivemind.lifecycle.founding import init_cluster
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from tests.support.waiting import wait_until_async
@@ -30,13 +30,13 @@ async def _no_hash(password: str) -> str:
 async def test_a_certificate_is_renewed_after_two_thirds_of_its_lifetime(
     tmp_path: Path, nursery: trio.Nursery, age_days: int, due: bool
 ) -> None:
-    founding = await found_cluster("n1", admin_password="p", hash_password=_no_hash, now_s=_START_S)
+    founding = await init_cluster("n1", admin_password="p", hash_password=_no_hash, now_s=_START_S)
     fsm = StateMachine()
     await LocalProposer(fsm, now_s=lambda: _START_S).propose(founding.command)
     channel = PeerChannel(founding.identity, bind=("127.0.0.1", 0), resolve=lambda _: None, rng=random.Random(1))
     now_s = _START_S + age_days * _DAY_S
-    keeper = IdentityKeeper(founding.identity, tmp_path)
-    renewal = Renewal(keeper, fsm, channel, now_s=lambda: now_s)
+    keeper = IdentityStore(founding.identity, tmp_path)
+    renewal = CertificateRenewer(keeper, fsm, channel, now_s=lambda: now_s)
     nursery.start_soon(renewal.run)
     await trio.testing.wait_all_tasks_blocked()
     if not due:

@@ -13,7 +13,7 @@ from consensus.model.user import Role, User
 from consensus.replica.proposer import LocalProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.sealing import MemberKeys
-from hivemind.credentials.token_keys import CHECK_S, TokenKeyRotation
+from hivemind.credentials.token_keys import POLL_INTERVAL_S, TokenKeyRotation
 
 MEMBER_KEYS = MemberKeys(lambda: [bytes(32)])
 LIFETIME_S = 30 * 86400.0
@@ -75,7 +75,7 @@ async def test_only_the_leader_replaces_a_key_by_its_age(
 
     async def in_use(days: float) -> Cluster:
         clock.now_s = FOUNDED_S + days * 86400
-        await trio.sleep(2 * CHECK_S)
+        await trio.sleep(2 * POLL_INTERVAL_S)
         assert fsm.state.cluster is not None
         return fsm.state.cluster
 

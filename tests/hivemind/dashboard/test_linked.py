@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hivemind.dashboard.linked import linked
+from hivemind.dashboard.linked import bundle_modules
 
 MODULES = {
     "/app.js": """\
@@ -58,11 +58,11 @@ return {  };
 
 
 def test_each_module_is_a_function_that_returns_its_exports() -> None:
-    assert linked(MODULES, "/app.js") == LINKED
+    assert bundle_modules(MODULES, "/app.js") == LINKED
 
 
 def test_circular_imports_are_refused() -> None:
     modules = {**MODULES, "/core/store.js": 'import { draw } from "../parts/chart.js";\n'}
     circle = "circular import: /app.js → /parts/chart.js → /core/store.js → /parts/chart.js"
     with pytest.raises(ValueError, match=circle):
-        linked(modules, "/app.js")
+        bundle_modules(modules, "/app.js")

@@ -10,7 +10,7 @@ from functools import partial
 import trio
 
 from runtime.registry.http import serve_connection
-from runtime.registry.messages import RegistryAnswer, RegistryRequest
+from runtime.registry.messages import RegistryRequest, RegistryResponse
 
 
 class FakeElasticsearch:
@@ -37,7 +37,7 @@ class FakeElasticsearch:
     def messages(self) -> list[str]:
         return list(self.stored.values())
 
-    async def _handle(self, request: RegistryRequest) -> RegistryAnswer:
+    async def _handle(self, request: RegistryRequest) -> RegistryResponse:
         body = b"".join([piece async for piece in request.body])
         await trio.sleep(self.pause_s)
         if self.answer is not None:
@@ -60,8 +60,8 @@ class FakeElasticsearch:
         return _answer(200, json.dumps({"errors": failed, "items": items}).encode())
 
 
-def _answer(status: int, body: bytes) -> RegistryAnswer:
-    return RegistryAnswer(status=status, headers={"Content-Length": str(len(body))}, body=body)
+def _answer(status: int, body: bytes) -> RegistryResponse:
+    return RegistryResponse(status=status, headers={"Content-Length": str(len(body))}, body=body)
 
 
 @asynccontextmanager

@@ -18,10 +18,10 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hivemind.exports.answers import PROTOBUF, explain_answer
-from hivemind.exports.courier import Courier
+from hivemind.exports.answers import PROTOBUF, explain_response
+from hivemind.exports.courier import LogShipper
 from hivemind.exports.delivery import Delivery, RequestTooLarge, TargetAway, TargetRefuses
-from hivemind.exports.log_lines import START, LogOrigin, LogPart
+from hivemind.exports.log_lines import START, LogChunk, LogOrigin
 from hivemind.exports.log_targets import Elasticsearch, Loki, OtlpReceiver
 from runtime.container_access import LogLine
 
@@ -44,9 +44,9 @@ class Http:
         return answer
 
 
-def _part(container: str, *texts: str) -> LogPart:
+def _part(container: str, *texts: str) -> LogChunk:
     lines = [LogLine("stdout", 1e9 + number, text.encode()) for number, text in enumerate(texts)]
-    return LogPart(LogOrigin(node="n", container=container, id=container), START, lines)
+    return LogChunk(LogOrigin(node="n", container=container, id=container), START, lines)
 
 
 async def _judge(target: Any, answer: httpx2.Response) -> tuple[str, str]:
@@ -107,7 +107,7 @@ async def test_the_collector_gives_its_reason_in_protobuf() -> None:
     st.sampled_from([PROTOBUF, "text/html", "application/json"]),
 )
 def test_every_reason_is_a_printable_line(body: bytes, kind: str) -> None:
-    assert explain_answer("it", httpx2.Response(500, headers={"content-type": kind}, content=body)).isprintable()
+    assert explain_response("it", httpx2.Response(500, headers={"content-type": kind}, content=body)).isprintable()
 
 
 @pytest.mark.parametrize(
@@ -184,10 +184,10 @@ class FakeLoki:
         )
 
 
-async def _deliver(loki: FakeLoki, parts: list[LogPart]) -> Delivery:
+async def _deliver(loki: FakeLoki, parts: list[LogChunk]) -> Delivery:
     http: Any = Http(loki)
     delivery, taken = Delivery("logging", random.Random(1)), trio.Event()
-    courier = Courier(Loki(http, "logs"), delivery)
+    courier = LogShipper(Loki(http, "logs"), delivery)
     for part in parts:
         await courier.give(part, taken.set)
     async with trio.open_nursery() as nursery:

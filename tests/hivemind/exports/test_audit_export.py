@@ -18,10 +18,10 @@ from consensus.model.audit import AuditNote
 from consensus.replica.proposer import LocalProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.audit_export import AuditExport
-from hivemind.exports.courier import Courier
-from hivemind.exports.delivery import Delivery, Refused, TargetAway
-from hivemind.exports.log_formats import bulk
-from hivemind.exports.log_lines import LogPart
+from hivemind.exports.courier import LogShipper
+from hivemind.exports.delivery import Delivery, RejectedItems, TargetAway
+from hivemind.exports.log_formats import encode_bulk
+from hivemind.exports.log_lines import LogChunk
 from tests.consensus.making import ADMIN, CLUSTER
 
 BEGIN_S = 1000.0
@@ -37,13 +37,13 @@ class Site:
         self.documents: list[tuple[str, int]] = []
         self.is_away = False
 
-    async def send(self, parts: Sequence[LogPart]) -> Refused:
+    async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
         if self.is_away:
             raise TargetAway("it is off")
-        rows: list[Any] = [json.loads(row) for row in bulk(parts, "logs").splitlines()]
+        rows: list[Any] = [json.loads(row) for row in encode_bulk(parts, "logs").splitlines()]
         for action, document in zip(rows[::2], rows[1::2], strict=True):
             self.documents.append((action["create"]["_id"], json.loads(document["message"])["id"]))
-        return Refused()
+        return RejectedItems()
 
     async def note(self, count: int, time_s: float = BEGIN_S) -> None:
         note = AuditNote(time_s=time_s, user_id="ann", address="10.0.0.1", action="POST /deploy")
@@ -53,7 +53,7 @@ class Site:
         """Be the leader for a minute, and return the numbers of all records that the target has."""
         with trio.move_on_after(60):
             export = AuditExport(self.fsm, self.proposer, None)
-            await export.send(Courier(self, self.delivery), self.delivery, BEGIN_S)
+            await export.send(LogShipper(self, self.delivery), self.delivery, BEGIN_S)
         return [number for _, number in self.documents]
 
 
@@ -82,7 +82,7 @@ async def test_each_leader_goes_on_where_the_last_one_stopped(autojump_clock: Mo
 async def test_records_that_were_forgotten_are_counted(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
 ) -> None:
-    monkeypatch.setattr("consensus.apply.draft.REMEMBERED", 10)
+    monkeypatch.setattr("consensus.apply.draft.MAX_AUDIT_RECORDS", 10)
     site = await found()
     await site.note(1)
     await site.lead()

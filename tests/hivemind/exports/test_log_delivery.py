@@ -16,9 +16,9 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsPar
 from hivemind.exports import courier as couriers
 from hivemind.exports.answers import PROTOBUF, read_partial_success
 from hivemind.exports.container_log import ContainerLog
-from hivemind.exports.courier import Courier
-from hivemind.exports.delivery import Delivery, Refused, RequestTooLarge, TargetAway, TargetRefuses
-from hivemind.exports.log_lines import START, LogOrigin, LogPart, size_of
+from hivemind.exports.courier import LogShipper
+from hivemind.exports.delivery import Delivery, RejectedItems, RequestTooLarge, TargetAway, TargetRefuses
+from hivemind.exports.log_lines import START, LogChunk, LogOrigin, estimate_size
 from hivemind.exports.positions import Positions
 from runtime.container_access import LogLine
 from tests.hivemind.exports.fake_logs import FakeLogs
@@ -36,7 +36,7 @@ class Target:
         self.refuses: set[bytes] = set()
         self.most_lines = 10**9
 
-    async def send(self, parts: Sequence[LogPart]) -> Refused:
+    async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
         second = int(trio.current_time())
         if second in self._away:
             await trio.sleep(0.1)
@@ -48,7 +48,7 @@ class Target:
         if self.refuses & set(texts):
             raise TargetRefuses("bad line")
         self.taken += texts
-        return Refused()
+        return RejectedItems()
 
 
 async def _write(logs: FakeLogs, seconds: int) -> None:
@@ -65,17 +65,17 @@ async def test_no_line_is_lost_or_doubled_and_memory_is_bounded(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
     most = 200 * 5000
-    monkeypatch.setattr(couriers, "WAITING_BYTES", most)
+    monkeypatch.setattr(couriers, "MAX_BUFFERED_BYTES", most)
     monkeypatch.setattr(couriers, "BATCH_BYTES", most // 4)
     begin_s = trio.current_time()
     away, slow = (range(int(begin_s) + at, int(begin_s) + at + 20) for at in (10, 32))
     logs, target, delivery = FakeLogs(), Target(away=away, slow=slow), Delivery("logging", random.Random(1))
-    courier, positions = Courier(target, delivery), Positions(tmp_path / "positions.json")
+    courier, positions = LogShipper(target, delivery), Positions(tmp_path / "positions.json")
     waiting, open_logs = [], []
 
     async def watch() -> None:
         while True:
-            waiting.append(sum(size_of(each.part.lines) for each in courier._waiting))
+            waiting.append(sum(estimate_size(each.part.lines) for each in courier._waiting))
             open_logs.append(logs.readers)
             await trio.sleep(1)
 
@@ -97,12 +97,12 @@ async def test_no_line_is_lost_or_doubled_and_memory_is_bounded(
 async def test_a_refused_batch_is_counted_and_the_next_goes_on(autojump_clock: trio.testing.MockClock) -> None:
     target, delivery = Target(), Delivery("logging", random.Random(1))
     target.refuses = {b"bad"}
-    courier = Courier(target, delivery)
+    courier = LogShipper(target, delivery)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(courier.run)
         for text in (b"bad", b"good"):
             taken = trio.Event()
-            part = LogPart(ORIGIN, START, [LogLine("stdout", 1.0, text)])
+            part = LogChunk(ORIGIN, START, [LogLine("stdout", 1.0, text)])
             await courier.give(part, taken.set)
             await taken.wait()
         nursery.cancel_scope.cancel()
@@ -113,12 +113,12 @@ async def test_a_refused_batch_is_counted_and_the_next_goes_on(autojump_clock: t
 async def test_a_target_may_limit_the_size_of_requests(autojump_clock: trio.testing.MockClock) -> None:
     target, delivery, taken = Target(), Delivery("logging", random.Random(1)), trio.Event()
     target.most_lines, target.refuses = 3, {b"7"}
-    courier = Courier(target, delivery)
+    courier = LogShipper(target, delivery)
     lines = [LogLine("stdout", 1.0, b"%d" % number) for number in range(20)]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(courier.run)
-        await courier.give(LogPart(ORIGIN, START, lines[:12]), lambda: None)
-        await courier.give(LogPart(ORIGIN, START.after(lines[:12]), lines[12:]), taken.set)
+        await courier.give(LogChunk(ORIGIN, START, lines[:12]), lambda: None)
+        await courier.give(LogChunk(ORIGIN, START.after(lines[:12]), lines[12:]), taken.set)
         await taken.wait()
         nursery.cancel_scope.cancel()
     assert target.taken == [line.text for line in lines if line.text not in (b"6", b"7", b"8")]
@@ -131,7 +131,7 @@ async def test_a_divided_batch_is_not_begun_again_after_a_failure(autojump_clock
 
         last_s = -1.0
 
-        async def send(self, parts: Sequence[LogPart]) -> Refused:
+        async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
             if trio.current_time() < self.last_s + 1:
                 raise TargetAway("slow down")
             refused = await super().send(parts)
@@ -140,10 +140,10 @@ async def test_a_divided_batch_is_not_begun_again_after_a_failure(autojump_clock
 
     target, delivery, taken = Limited(), Delivery("logging", random.Random(1)), trio.Event()
     target.most_lines = 3
-    courier, lines = Courier(target, delivery), [LogLine("stdout", 1.0, b"%d" % number) for number in range(12)]
+    courier, lines = LogShipper(target, delivery), [LogLine("stdout", 1.0, b"%d" % number) for number in range(12)]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(courier.run)
-        await courier.give(LogPart(ORIGIN, START, lines), taken.set)
+        await courier.give(LogChunk(ORIGIN, START, lines), taken.set)
         with trio.fail_after(600):
             await taken.wait()
         nursery.cancel_scope.cancel()
@@ -165,7 +165,7 @@ async def test_a_receiver_of_otlp_may_refuse_single_lines(partial: Any, expected
     answer = httpx2.Response(200, headers={"content-type": PROTOBUF}, content=body, request=request)
     delivery = Delivery("logging", random.Random(1))
 
-    async def send() -> Refused:
+    async def send() -> RejectedItems:
         return read_partial_success(answer)
 
     await delivery.insist(send, 3)
@@ -176,7 +176,9 @@ async def test_a_receiver_of_otlp_may_refuse_single_lines(partial: Any, expected
 
 @pytest.mark.parametrize("body", [b"", b"ok", b"\x0a", b"\x0a\x02\x08", b"\x08\x01", b"\x0a\x04\x08\x01\x10\x01"])
 def test_other_answers_refuse_nothing(body: bytes) -> None:
-    assert read_partial_success(httpx2.Response(200, headers={"content-type": PROTOBUF}, content=body)) == Refused()
+    assert (
+        read_partial_success(httpx2.Response(200, headers={"content-type": PROTOBUF}, content=body)) == RejectedItems()
+    )
 
 
 def test_positions_survive_a_restart_and_a_damaged_file(tmp_path: Path) -> None:

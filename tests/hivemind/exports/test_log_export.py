@@ -13,7 +13,7 @@ from consensus import commands as c
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.log_export import LogExport
-from hivemind.observability.logs import OWN_LINES, OwnLines
+from hivemind.observability.logs import MAX_BUFFERED_LINES, DaemonLogBuffer
 from runtime.container_access import LogLine
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.exports.fake_logs import FakeLogs
@@ -50,7 +50,7 @@ async def _never_lead(work: object) -> None:
     await trio.sleep_forever()
 
 
-def _export(feed: Feed, logs: FakeLogs, own: OwnLines, folder: Path) -> LogExport:
+def _export(feed: Feed, logs: FakeLogs, own: DaemonLogBuffer, folder: Path) -> LogExport:
     return LogExport(
         "n1",
         feed.fsm,
@@ -75,7 +75,7 @@ async def _arrived(target: FakeElasticsearch, *messages: str) -> None:
 async def test_lines_of_containers_and_of_the_daemon_arrive_once(
     feed: Feed, target: FakeElasticsearch, tmp_path: Path
 ) -> None:
-    logs, own = FakeLogs(), OwnLines()
+    logs, own = FakeLogs(), DaemonLogBuffer()
     export = _export(feed, logs, own, tmp_path)
     task = _start(feed)
     logs.write(task, LogLine("stdout", 10.0, b"before the export"))
@@ -126,7 +126,7 @@ async def test_lines_of_containers_and_of_the_daemon_arrive_once(
 @pytest.mark.slow
 async def test_the_state_says_why_a_target_takes_nothing(feed: Feed, target: FakeElasticsearch, tmp_path: Path) -> None:
     logs = FakeLogs()
-    export = _export(feed, logs, OwnLines(), tmp_path)
+    export = _export(feed, logs, DaemonLogBuffer(), tmp_path)
     task = _start(feed)
     target.answer = (401, b"missing authentication credentials\n")
     feed.accepted(c.ChangeSettings({"logging.endpoint": target.url, "logging.secret": "gone"}))
@@ -154,7 +154,7 @@ async def test_a_stored_endpoint_that_is_no_url_fails_until_it_is_corrected(
     feed: Feed, target: FakeElasticsearch, tmp_path: Path, endpoint: str
 ) -> None:
     logs = FakeLogs()
-    export = _export(feed, logs, OwnLines(), tmp_path)
+    export = _export(feed, logs, DaemonLogBuffer(), tmp_path)
     task = _start(feed)
     feed.accepted(c.ChangeSettings({"logging.endpoint": endpoint}))
     logs.write(task, LogLine("stdout", 1e9, b"one"))
@@ -173,7 +173,7 @@ async def test_a_stored_endpoint_that_is_no_url_fails_until_it_is_corrected(
 
 @pytest.mark.slow
 async def test_exports_may_end_before_they_have_begun(feed: Feed, target: FakeElasticsearch, tmp_path: Path) -> None:
-    export = _export(feed, FakeLogs(), OwnLines(), tmp_path)
+    export = _export(feed, FakeLogs(), DaemonLogBuffer(), tmp_path)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(export.run)
         for _ in range(10):
@@ -184,18 +184,18 @@ async def test_exports_may_end_before_they_have_begun(feed: Feed, target: FakeEl
 
 
 def test_lines_of_the_daemon_that_do_not_fit_are_counted() -> None:
-    own = OwnLines()
+    own = DaemonLogBuffer()
     own.open("info")
-    for number in range(OWN_LINES + 3):
+    for number in range(MAX_BUFFERED_LINES + 3):
         own(None, "info", {"event": str(number)})
     lines = [line.text for _, line in own.take()]
-    assert (len(lines), lines[1]) == (OWN_LINES + 1, b'{"event": "3"}')
+    assert (len(lines), lines[1]) == (MAX_BUFFERED_LINES + 1, b'{"event": "3"}')
     assert b"3 lines are missing" in lines[0]
     assert own.take() == []
 
 
 async def test_a_tenant_is_named_only_if_it_is_set(feed: Feed, target: FakeElasticsearch, tmp_path: Path) -> None:
-    export = _export(feed, FakeLogs(), OwnLines(), tmp_path)
+    export = _export(feed, FakeLogs(), DaemonLogBuffer(), tmp_path)
     for tenant_id in (None, "team-a"):
         feed.accepted(c.ChangeSettings({"logging.endpoint": target.url, "logging.tenant_id": tenant_id}))
         assert (await export.test(), target.tenant_id) == ("", tenant_id)

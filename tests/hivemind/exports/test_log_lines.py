@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hivemind.exports.log_lines import START, LogOrigin, LogPart, Resumed
+from hivemind.exports.log_lines import START, LogChunk, LogOrigin, ResumeFilter
 from runtime.container_access import LogLine
 
 ORIGIN = LogOrigin(node="n", container="c", id="t")
@@ -28,15 +28,15 @@ def test_a_log_goes_on_after_any_position(steps: list[int], data: st.DataObject)
     position, read, cut = START, 0, 0
     while cut < len(lines):
         cut = data.draw(st.integers(read + 1, len(lines)))
-        resumed = Resumed(position)
+        resumed = ResumeFilter(position)
         # The engine sends everything from the position's time on, in batches of any size.
         left = [line for line in lines[:cut] if line.timestamp_s >= position.time_s]
         size = data.draw(st.integers(1, 5))
         batches = [resumed.unread(left[at : at + size]) for at in range(0, len(left), size)]
         new = [line for batch in batches for line in batch]
         assert new == lines[read:cut]
-        numbers = [(time_ns, number) for time_ns, number, _ in LogPart(ORIGIN, position, new).numbered()]
-        assert numbers == [(time, n) for time, n, _ in LogPart(ORIGIN, START, lines).numbered()][read:cut]
+        numbers = [(time_ns, number) for time_ns, number, _ in LogChunk(ORIGIN, position, new).numbered()]
+        assert numbers == [(time, n) for time, n, _ in LogChunk(ORIGIN, START, lines).numbered()][read:cut]
         for batch in batches:
             if batch:
                 position = position.after(batch)
@@ -45,7 +45,7 @@ def test_a_log_goes_on_after_any_position(steps: list[int], data: st.DataObject)
 
 def test_a_notice_stands_where_the_engine_has_deleted_lines() -> None:
     position = START.after(_log([0, 0]))
-    lines = Resumed(position).unread([LogLine("stdout", 61.0, b"later")])
+    lines = ResumeFilter(position).unread([LogLine("stdout", 61.0, b"later")])
     assert [line.text for line in lines] == [
         b"[hivemind: lines of 60.0 s are missing here: they were rotated away before they were read]",
         b"later",

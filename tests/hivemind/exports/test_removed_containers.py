@@ -10,14 +10,14 @@ import trio
 
 from consensus.model.task import Task
 from hivemind.exports.container_log import ContainerLog
-from hivemind.exports.log_lines import LogOrigin, LogPart
+from hivemind.exports.log_lines import LogChunk, LogOrigin
 from hivemind.exports.positions import Positions
 from runtime.container_access import LogLine
 from runtime.engine.base import ContainerState, LogFiles
-from runtime.engine.process.logs import record_of
+from runtime.engine.process.logs import encode_record
 from runtime.gateway.local import NodeContainers
 from runtime.logs.former_container import FormerContainer
-from runtime.logs.kept_logs import KeptLogs
+from runtime.logs.kept_logs import RetainedLogs
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.tasks.test_transitions import container
 
@@ -56,7 +56,7 @@ class SlowCourier:
         self.full.set()
         await self.has_room.wait()
 
-    async def give(self, part: LogPart, taken: Callable[[], None]) -> None:
+    async def give(self, part: LogChunk, taken: Callable[[], None]) -> None:
         if self.lines:
             await self.has_room.wait()
         self.lines += part.lines
@@ -66,10 +66,10 @@ class SlowCourier:
 
 @pytest.mark.slow
 async def test_the_rest_is_read_after_the_removal(tmp_path: Path) -> None:
-    engine, tasks, courier, kept = Engine(), Tasks(), SlowCourier(), KeptLogs(tmp_path / "kept")
+    engine, tasks, courier, kept = Engine(), Tasks(), SlowCourier(), RetainedLogs(tmp_path / "kept")
     engine.containers["c1"] = container("running")
     engine.path = tmp_path / "00000001.log"
-    engine.path.write_bytes(b"".join(map(record_of, LINES)))
+    engine.path.write_bytes(b"".join(map(encode_record, LINES)))
     engine.log_lines = LINES[:1]
     node = NodeContainers(tasks, engine, list, kept)
     origin = LogOrigin(node="n1", container="web-1", id="web.1.aa")

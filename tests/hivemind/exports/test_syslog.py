@@ -13,14 +13,14 @@ import trio
 
 from hivemind.exports import syslog
 from hivemind.exports.delivery import TargetAway
-from hivemind.exports.log_lines import START, LogOrigin, LogPart
+from hivemind.exports.log_lines import START, LogChunk, LogOrigin
 from hivemind.exports.syslog import Syslog
 from runtime.container_access import LogLine
 from tests.support.git_server import write_certificate
 
 
-def _batch(text: bytes) -> list[LogPart]:
-    return [LogPart(LogOrigin(node="n", container="web-0", id="t1"), START, [LogLine("stdout", 1e9, text)])]
+def _batch(text: bytes) -> list[LogChunk]:
+    return [LogChunk(LogOrigin(node="n", container="web-0", id="t1"), START, [LogLine("stdout", 1e9, text)])]
 
 
 @pytest.fixture

@@ -55,7 +55,7 @@ struct Batch { 1: required Process process, 2: required list<Span> spans }
 
 
 def test_otlp() -> None:
-    (spans,) = ExportTraceServiceRequest.FromString(formats.otlp([ROOT, CHILD], "prod", "node-1")).resource_spans
+    (spans,) = ExportTraceServiceRequest.FromString(formats.encode_otlp([ROOT, CHILD], "prod", "node-1")).resource_spans
     attributes = {each.key: each.value.string_value for each in spans.resource.attributes}
     assert attributes == {"service.name": "prod", "host.name": "node-1"}
     root, child = spans.scope_spans[0].spans
@@ -69,7 +69,7 @@ def test_otlp() -> None:
 
 def test_jaeger() -> None:
     batch = deserialize(
-        load_fp(io.StringIO(JAEGER), "jaeger_thrift").Batch(), formats.jaeger([ROOT, CHILD], "prod", "n")
+        load_fp(io.StringIO(JAEGER), "jaeger_thrift").Batch(), formats.encode_jaeger([ROOT, CHILD], "prod", "n")
     )
     assert batch.process.serviceName == "prod"
     root, child = batch.spans

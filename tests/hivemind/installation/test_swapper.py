@@ -59,7 +59,7 @@ class Node:
             return ""
 
         monkeypatch.setattr(swapper, "_run", run_without_systemd)
-        monkeypatch.setattr(swapper, "_LEAST_FREE_MIB", 0)
+        monkeypatch.setattr(swapper, "_MIN_FREE_MIB", 0)
         monkeypatch.setattr(program, "compute_digest", lambda: "old")
         monkeypatch.setattr(method, "COMMAND", folder / "old/bin/hivemind")
         monkeypatch.setattr(sys, "argv", ["hivemind", "daemon", "--config", "config"])
@@ -118,7 +118,7 @@ async def test_a_node_with_an_obstacle_names_it_and_refuses(node, obstacle, monk
         case "differs from the version":
             monkeypatch.setattr(method, "COMMAND", node.folder / "other/bin/hivemind")
         case "free space":
-            monkeypatch.setattr(swapper, "_LEAST_FREE_MIB", 1 << 60)
+            monkeypatch.setattr(swapper, "_MIN_FREE_MIB", 1 << 60)
         case "script":
             node.swapper = swapper.Swapper(node, "1.0", None)
         case _:
@@ -133,7 +133,7 @@ async def test_a_node_with_an_obstacle_names_it_and_refuses(node, obstacle, monk
 @pytest.mark.parametrize("state", SwapState)
 def test_the_level_rises_only_when_there_is_no_way_back(state, new, tmp_path, monkeypatch):
     before = NodeFacts(address="a", api_port=1, peer_port=2, feature_level=features.LEVEL - 1)
-    engine_memory.save(tmp_path, engine_memory.EngineMemory(docker_host="", facts=before))
+    engine_memory.save(tmp_path, engine_memory.StoredEngine(docker_host="", facts=before))
     monkeypatch.setattr(method, "find_home", lambda: tmp_path / "own")
     write_record(tmp_path, state, new)
     is_held = new == "own" and not state.is_final

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from hivemind.installation import trial, watcher
-from hivemind.installation.services import LONGEST_SWAP_S, SwapState
+from hivemind.installation.services import MAX_SWAP_DURATION_S, SwapState
 from hivemind.installation.watcher import SERVICE, WATCHER, Host, SwapError, Watcher, read_record
 
 FAULTS = {
@@ -171,7 +171,7 @@ def test_a_failing_version_is_rolled_back_with_its_reason(fault, tmp_path):
     assert FAULTS[fault] in record.reason
     assert (len(record.log), record.log[-1]) == (20, FAULTS[fault] if fault == "import" else "line 29")
     assert (machine.starts == ["old"]) == (fault == "import")
-    assert machine.now_s < LONGEST_SWAP_S - 120
+    assert machine.now_s < MAX_SWAP_DURATION_S - 120
     assert machine.watcher.wait() == record
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hivemind.lifecycle import first_steps
-from hivemind.lifecycle.first_steps import FirstSteps, StartAsLearner, StartFromBackup
+from hivemind.lifecycle.first_steps import PostJoinSteps, StartAsLearner, StartFromBackup
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ from hivemind.lifecycle.first_steps import FirstSteps, StartAsLearner, StartFrom
         (b"\x81\xa4type\xa8Restored", StartFromBackup()),
     ],
 )
-def test_the_files_of_older_versions_can_be_read(tmp_path: Path, stored: bytes, steps: FirstSteps) -> None:
+def test_the_files_of_older_versions_can_be_read(tmp_path: Path, stored: bytes, steps: PostJoinSteps) -> None:
     (tmp_path / first_steps.FILE).write_bytes(stored)
     assert first_steps.load(tmp_path) == steps
     first_steps.save(tmp_path, steps)

@@ -7,13 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hivemind.lifecycle.founder import (
-    Differs,
-    Found,
+    Bootstrap,
+    HasNoCluster,
     IsMember,
-    IsUnfounded,
     Join,
-    NoAnswer,
+    NoResponse,
     Refuse,
+    SettingsMismatch,
     Wait,
     decide,
 )
@@ -21,16 +21,16 @@ from hivemind.peer.token import JoinToken
 
 A, B, C = (("a", 1), ("b", 1), ("c", 1))
 SEEDS = (C, A, B)
-HERE, AWAY = IsUnfounded(), NoAnswer("connection refused")
+HERE, AWAY = HasNoCluster(), NoResponse("connection refused")
 TOKEN = JoinToken("f" * 52, "0" * 64)
 
 
 @pytest.mark.parametrize(
     ("own", "answers", "expected"),
     [
-        (A, {B: HERE, C: HERE}, Found()),
-        (A, {B: HERE, C: AWAY}, Found()),
-        (A, {B: HERE, C: Differs("cluster_secret")}, Found()),
+        (A, {B: HERE, C: HERE}, Bootstrap()),
+        (A, {B: HERE, C: AWAY}, Bootstrap()),
+        (A, {B: HERE, C: SettingsMismatch("cluster_secret")}, Bootstrap()),
         (B, {A: AWAY, C: IsMember(TOKEN)}, Join(TOKEN, (C,))),
         (A, {B: HERE, C: IsMember(TOKEN)}, Join(TOKEN, (C,))),
         (None, {A: HERE, B: IsMember(TOKEN), C: IsMember(TOKEN)}, Join(TOKEN, (B, C))),
@@ -45,7 +45,7 @@ def test_the_first_founds_with_a_majority_and_all_join_a_member(own, answers, ex
     [
         (A, {B: AWAY, C: AWAY}, ["1 of 3", "needs 2", "b:1", "c:1", "connection refused"]),
         (B, {A: AWAY, C: HERE}, ["a:1 bootstraps", "connection refused"]),
-        (B, {A: Differs("cluster_secret"), C: HERE}, ["a:1 bootstraps", "a:1 has another cluster_secret"]),
+        (B, {A: SettingsMismatch("cluster_secret"), C: HERE}, ["a:1 bootstraps", "a:1 has another cluster_secret"]),
         (None, {A: HERE, B: HERE, C: HERE}, ["this machine is not listed in join"]),
     ],
 )
@@ -57,13 +57,13 @@ def test_the_reason_for_waiting_names_the_machines(own, answers, words) -> None:
 
 @pytest.mark.parametrize("setting", ["cluster_secret", "join"])
 def test_a_machine_gives_up_when_most_others_have_other_settings(setting) -> None:
-    decision = decide(SEEDS, B, {A: Differs(setting), C: Differs(setting)})
+    decision = decide(SEEDS, B, {A: SettingsMismatch(setting), C: SettingsMismatch(setting)})
     assert isinstance(decision, Refuse)
     assert f"a:1 has another {setting}; c:1 has another {setting}" in decision.reason
 
 
 def test_one_machine_alone_founds() -> None:
-    assert decide([A], A, {}) == Found()
+    assert decide([A], A, {}) == Bootstrap()
 
 
 _EVENTS = st.lists(st.tuples(st.sampled_from(["start", "stop", "ask", "found, and crash first"]), st.integers(0, 4)))
@@ -87,7 +87,7 @@ def test_there_is_never_a_second_cluster_and_finally_one(machines, events, lost)
         if crash:
             # Before its identity is on disk, a founder has changed nothing.
             up.discard(own)
-        elif isinstance(decision, Found):
+        elif isinstance(decision, Bootstrap):
             cluster[own] = JoinToken(f"{len(founded)}", "")
             founded.append(cluster[own])
         elif isinstance(decision, Join):

@@ -11,7 +11,7 @@ from consensus.model.copy_record import CopyName
 from consensus.model.node import NodeStatus
 from consensus.replica.proposer import Committed
 from hivemind.lifecycle import shutdown
-from hivemind.lifecycle.leaving import DRAIN_TIMEOUT_S, Leaving
+from hivemind.lifecycle.leaving import DRAIN_TIMEOUT_S, LeaveHandler
 from hivemind.lifecycle.shutdown import Shutdown
 from runtime.peers.errors import PeerRefusal
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
@@ -56,7 +56,7 @@ def make_leaving(cluster, node_id="n1"):
         await trio.lowlevel.checkpoint()
 
     raft = SimpleNamespace(is_leader=False, leadership=SimpleNamespace(voters=()))
-    return Leaving(node_id, cluster.fsm, make_proposer(cluster), raft, SimpleNamespace(leave=nothing), nothing)
+    return LeaveHandler(node_id, cluster.fsm, make_proposer(cluster), raft, SimpleNamespace(leave=nothing), nothing)
 
 
 @pytest.mark.parametrize("replicas", [0, 1])
@@ -150,7 +150,8 @@ async def test_a_shutdown_does_not_wait_for_a_whole_copy(autojump_clock):
 
 
 @pytest.mark.parametrize(
-    ("cause", "limit_s"), [("longer", shutdown.LONGEST_S), ("no leader", shutdown.LEADERLESS_S), ("stopping, too", 1)]
+    ("cause", "limit_s"),
+    [("longer", shutdown.MAX_HANDOVER_S), ("no leader", shutdown.LEADERLESS_S), ("stopping, too", 1)],
 )
 async def test_a_shutdown_gives_up_in_time(autojump_clock, cause, limit_s):
     cluster = make_copied()

@@ -50,12 +50,12 @@ def programs(monkeypatch):
 def test_the_unit_wants_the_engine(installed, settings, remembered, wanted, warns, programs, tmp_path, monkeypatch):
     programs.update(installed.split())
     monkeypatch.setattr(service, "UNITS", tmp_path)
-    monkeypatch.setattr(service, "_SYSTEMD_RUNS", tmp_path)
+    monkeypatch.setattr(service, "_SYSTEMD_RUNTIME_DIR", tmp_path)
     monkeypatch.setattr(service, "_systemctl", lambda *_: "")
     (tmp_path / "config.yaml").write_text(f"data_dir: {tmp_path}\n{settings}\n")
     if remembered is not None:
         facts = NodeFacts(address="10.0.0.1", api_port=1, peer_port=2, engine="docker" if remembered else "process")
-        engine_memory.save(tmp_path, engine_memory.EngineMemory(docker_host=remembered, facts=facts))
+        engine_memory.save(tmp_path, engine_memory.StoredEngine(docker_host=remembered, facts=facts))
     done = CliRunner().invoke(install_service, ["--config", str(tmp_path / "config.yaml")])
     assert done.exit_code == 0, done.output
     units = re.search(r"^Wants=(.*)", (tmp_path / service.NAME).read_text(), re.MULTILINE)[1].split()
@@ -81,6 +81,6 @@ async def test_a_new_service_refuses_to_replace_an_engine_that_is_down(installed
 
 
 def test_doctor_names_the_snap_of_docker():
-    (finding,) = findings.snap("/var/snap/docker/common/var-lib-docker")
+    (finding,) = findings.evaluate_snap("/var/snap/docker/common/var-lib-docker")
     assert "snap" in finding.text
-    assert findings.snap("/var/lib/docker") == []
+    assert findings.evaluate_snap("/var/lib/docker") == []

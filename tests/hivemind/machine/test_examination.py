@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.node.lockfile import daemon_of, locked
+from hivemind.node.lockfile import find_daemon_pid, locked
 from tests.support import forked
 from tests.support.addresses import free_addresses
 from tests.support.cluster import API_PORT, PEER_PORT, PROGRAM, clean_environment
@@ -44,9 +44,9 @@ def test_a_taken_port_and_a_missing_engine_are_problems(tmp_path: Path) -> None:
 
 
 def test_a_running_daemon_is_seen_by_its_lock(tmp_path: Path) -> None:
-    assert daemon_of(tmp_path) is None
+    assert find_daemon_pid(tmp_path) is None
     with locked(tmp_path):
-        assert daemon_of(tmp_path) == os.getpid()
+        assert find_daemon_pid(tmp_path) == os.getpid()
         _, found = examine(tmp_path, runtime="process", bind="127.0.0.1")
         assert "the daemon runs" in found["ports"][0]["text"]
-    assert daemon_of(tmp_path) is None
+    assert find_daemon_pid(tmp_path) is None

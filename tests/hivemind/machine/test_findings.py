@@ -11,10 +11,10 @@ from runtime.node.disks import Disk
 
 def test_docker_swarm_is_named_as_the_user_of_the_port() -> None:
     wanted = {(7946, "udp"): "peer_port", (4483, "tcp"): "api_port"}
-    (finding,) = findings.ports({(7946, "udp"): "address already in use, by dockerd (pid 7)"}, wanted)
+    (finding,) = findings.evaluate_ports({(7946, "udp"): "address already in use, by dockerd (pid 7)"}, wanted)
     assert (finding.level, "another peer_port" in finding.advice) == (Level.PROBLEM, True)
     assert "docker swarm leave" in finding.advice
-    assert findings.ports({}, wanted)[0].text == "7946/udp, 4483/tcp are free"
+    assert findings.evaluate_ports({}, wanted)[0].text == "7946/udp, 4483/tcp are free"
 
 
 GIB = 1 << 30
@@ -31,13 +31,15 @@ GIB = 1 << 30
     ],
 )
 def test_a_disk_needs_room(disk: Disk, level: Level, text: str) -> None:
-    finding = findings.disk("/var/lib/hivemind", disk, "buy another")
+    finding = findings.evaluate_disk("/var/lib/hivemind", disk, "buy another")
     assert (finding.level, finding.text.startswith(f"{text} at /var/lib/hivemind")) == (level, True), finding
     assert bool(finding.advice) == (level is not Level.OK)
 
 
 def test_a_disk_needs_speed() -> None:
-    levels = [[finding.level for finding in findings.sync("/var", sync_s)] for sync_s in (0.001, 0.05, None)]
+    levels = [
+        [finding.level for finding in findings.evaluate_sync_latency("/var", sync_s)] for sync_s in (0.001, 0.05, None)
+    ]
     assert levels == [[], [Level.NOTE], [Level.PROBLEM]]
 
 
@@ -53,7 +55,7 @@ def test_a_disk_needs_speed() -> None:
 def test_a_clock_is_compared_with_other_nodes(
     synchronised: bool | None, ahead_s: dict[str, float], level: Level, text: str
 ) -> None:
-    finding = findings.clock(synchronised, ahead_s)
+    finding = findings.evaluate_clock(synchronised, ahead_s)
     assert (finding.level, text in finding.text) == (level, True)
     assert bool(finding.advice) == (level is not Level.OK)
 
@@ -69,7 +71,7 @@ def test_a_clock_is_compared_with_other_nodes(
     ],
 )
 def test_an_old_engine_is_a_problem(name: str, version: str, level: Level) -> None:
-    assert findings.engine(name, version).level is level
+    assert findings.evaluate_engine(name, version).level is level
 
 
 @pytest.mark.parametrize(
@@ -85,22 +87,22 @@ def test_an_old_engine_is_a_problem(name: str, version: str, level: Level) -> No
     ],
 )
 def test_domains_need_a_recent_haproxy(version: str, level: Level, text: str) -> None:
-    finding = findings.proxy(version, "" if version else "haproxy is not installed")
+    finding = findings.evaluate_proxy(version, "" if version else "haproxy is not installed")
     assert finding.level is level
     assert finding.text.startswith(text)
 
 
 def test_pipelines_need_git() -> None:
-    assert findings.git("/usr/bin/git").level is Level.OK
-    assert findings.git(None).advice == "`apt install git`"
+    assert findings.evaluate_git("/usr/bin/git").level is Level.OK
+    assert findings.evaluate_git(None).advice == "`apt install git`"
 
 
 @pytest.mark.parametrize("setting", ["optional", "off", "required", "auto"])
 def test_clear_text_is_noted_where_other_machines_can_send_it(setting: str) -> None:
-    found = findings.tls(setting, "0.0.0.0", has_certificate=False)
+    found = findings.evaluate_tls(setting, "0.0.0.0", has_certificate=False)
     assert (found.level is Level.NOTE) == ("clear text" in found.text) == (setting in ("optional", "off"))
-    assert findings.tls(setting, "127.0.0.1", has_certificate=False).level is Level.OK
-    assert findings.tls(setting, "0.0.0.0", has_certificate=True).level is Level.OK
+    assert findings.evaluate_tls(setting, "127.0.0.1", has_certificate=False).level is Level.OK
+    assert findings.evaluate_tls(setting, "0.0.0.0", has_certificate=True).level is Level.OK
 
 
 def test_a_docker_with_a_low_default_limit_of_open_files_gets_a_note():

@@ -27,7 +27,7 @@ from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig
 from hivemind.machine.findings import Level
 from hivemind.machine.firewall import reading
-from hivemind.machine.firewall.rules import Packet, find_obstacles, parse_network
+from hivemind.machine.firewall.rules import Packet, find_blockers, parse_network
 from runtime.network.namespaces import in_new_network
 from tests.runtime.network.conftest import own_network  # noqa: F401
 from tests.runtime.network.nft.kernel import _first_packet
@@ -127,7 +127,7 @@ def compare(arrives, ports, context=""):
     for sender, protocol, port in product(SENDERS, ("tcp", "udp"), ports):
         source, destination = parse_network(sender), parse_network(NODE)
         packet = Packet(protocol=protocol, port=port, source=source, destination=destination, link="eth0")
-        doubts = [obstacle.doubt for obstacle in find_obstacles(tables, packet)]
+        doubts = [obstacle.doubt for obstacle in find_blockers(tables, packet)]
         verdicts.append("open" if not doubts else "doubt" if all(doubts) else "closed")
         assert verdicts[-1] in ("doubt", "open" if arrives(sender, protocol, port) else "closed"), (
             f"{packet}\n{context}"

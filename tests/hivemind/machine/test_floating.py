@@ -11,9 +11,9 @@ from hivemind.machine import floating, service
 @pytest.mark.parametrize("name", ["config.yaml", 'my "node" 100% $HOME.yaml'])
 def test_the_data_dir_is_that_of_the_units_settings(tmp_path, name):
     config = tmp_path / name
-    assert service._find_data_dir(service.unit(config)) == default_data_dir()
+    assert service._find_data_dir(service.render_unit(config)) == default_data_dir()
     config.write_text(f"data_dir: {tmp_path}/data\n")
-    assert service._find_data_dir(service.unit(config)) == tmp_path / "data"
+    assert service._find_data_dir(service.render_unit(config)) == tmp_path / "data"
 
 
 def test_a_machine_without_a_node_has_nothing_to_release(tmp_path):

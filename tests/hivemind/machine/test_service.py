@@ -19,7 +19,7 @@ def test_the_unit_is_valid_and_names_this_program(tmp_path: Path, monkeypatch: p
     program.parent.mkdir()
     program.symlink_to(sys.executable)
     monkeypatch.setattr(sys, "argv", [str(program)])
-    text = service.unit(Path("/etc/hivemind/100%.yaml"))
+    text = service.render_unit(Path("/etc/hivemind/100%.yaml"))
     assert f'ExecStart="{program}" daemon --config "/etc/hivemind/100%%.yaml"' in text
     assert "@" not in text.replace("modprobe@br_netfilter.service", "")
     if shutil.which("systemd-analyze"):
@@ -50,7 +50,7 @@ def test_a_daemon_that_does_not_start_says_why(tmp_path: Path, monkeypatch: pyte
         (tmp_path / name).chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     monkeypatch.setattr(service, "UNITS", tmp_path)
-    monkeypatch.setattr(service, "_SYSTEMD_RUNS", tmp_path)
+    monkeypatch.setattr(service, "_SYSTEMD_RUNTIME_DIR", tmp_path)
     monkeypatch.setattr("os.geteuid", lambda: 0)
     with pytest.raises(service.ServiceError, match="the daemon does not start: the join token has expired"):
         service.install(tmp_path / "config.yaml")

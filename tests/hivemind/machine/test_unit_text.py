@@ -19,8 +19,8 @@ from hivemind.machine import service
 @example("x\nUser=nobody")
 @settings(deadline=None, max_examples=10)
 def test_systemd_accepts_the_unit_with_any_path(name):
-    text = service.unit(Path("/etc") / name)
-    assert len(text.splitlines()) == len(service.unit(Path("/etc/x")).splitlines())
+    text = service.render_unit(Path("/etc") / name)
+    assert len(text.splitlines()) == len(service.render_unit(Path("/etc/x")).splitlines())
     with tempfile.TemporaryDirectory() as folder:
         unit = Path(folder, service.NAME)
         unit.write_text(text)

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import chdir
 from pathlib import Path
 
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.hivemind.manual.followed import NOT_TYPED, ON_HOSTS, PLACEHOLDERS
 from tests.hivemind.manual.parsing import commands_in_text
 from tests.hivemind.manual.shell import ROOT, Block, blocks, typed
@@ -120,7 +120,7 @@ class Reader:
             self._folder /= entered[1]
         if variable := _EXPORT.match(here):
             self._environment[variable[1]] = done.stdout
-        has_failed, shows_error = done.returncode not in (0, Exit.VULNERABLE), shown.startswith("hivemind: ")
+        has_failed, shows_error = done.returncode not in (0, ExitCode.VULNERABLE), shown.startswith("hivemind: ")
         assert has_failed == shows_error, f"{where}: {command}: {done.stdout}{done.stderr}"
         self._compare(f"{where}: {command}", shown, done.stdout + done.stderr)
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from markdown_it.token import Token
 
-from hivemind.manual.markdown import parsed
+from hivemind.manual.markdown import parse_markdown
 
 ROOT = Path(__file__).parents[3]
 PAGES = (ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "hivemind" / "docs").rglob("*.md")))
@@ -28,7 +28,7 @@ class Block(NamedTuple):
     text: str
 
 
-_parse_text = cache(parsed)
+_parse_text = cache(parse_markdown)
 
 
 def parse_page(page: Path) -> Sequence[Token]:

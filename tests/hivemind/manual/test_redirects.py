@@ -7,8 +7,8 @@ import pytest
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
-from hivemind.manual.markdown import parsed, sections
-from hivemind.manual.pages import INDEX, pages, redirects, text_of
+from hivemind.manual.markdown import parse_markdown, sections
+from hivemind.manual.pages import INDEX, pages, read_page, redirects
 from hivemind.manual.site import site
 
 RELEASED = Path(__file__).with_name("released.txt").read_text().split()
@@ -17,8 +17,10 @@ RELEASED = Path(__file__).with_name("released.txt").read_text().split()
 
 @pytest.fixture(scope="module")
 def addresses():
-    texts = {INDEX: text_of(INDEX)} | {page.topic: page.text for page in pages()}
-    return {f"{topic}#{each.anchor}".rstrip("#") for topic, text in texts.items() for each in sections(parsed(text))}
+    texts = {INDEX: read_page(INDEX)} | {page.topic: page.text for page in pages()}
+    return {
+        f"{topic}#{each.anchor}".rstrip("#") for topic, text in texts.items() for each in sections(parse_markdown(text))
+    }
 
 
 def resolve(address):

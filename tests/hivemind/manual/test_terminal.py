@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from hivemind.cli.main import cli
 from hivemind.manual.pages import pages
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 
 
 def shown(*words: str) -> tuple[int, str]:
@@ -41,4 +41,4 @@ def test_topics_and_commands() -> None:
 )
 def test_near_misses(typed: str, hint: str) -> None:
     code, text = shown(typed)
-    assert (code, f"`hivemind help {hint}`" in text) == (Exit.USAGE, True), text
+    assert (code, f"`hivemind help {hint}`" in text) == (ExitCode.USAGE, True), text

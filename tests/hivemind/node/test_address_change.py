@@ -12,7 +12,7 @@ from trio.testing import MockClock
 
 from hivemind.config import ConfigError, DaemonConfig, load
 from hivemind.node import address_change
-from hivemind.node.address_change import AddressChange
+from hivemind.node.address_change import AddressChangeWatcher
 from hivemind.node.restart import Restart
 from hivemind.own_address import LOOPBACK
 
@@ -24,7 +24,7 @@ def play(monkeypatch, tmp_path):
     """Return a function that plays steps of (seconds, addresses with the default first), and reports a restart."""
     present = []
     monkeypatch.setattr(address_change, "own_address", lambda _: next(iter(present), LOOPBACK))
-    monkeypatch.setattr(address_change, "find_link", lambda each: "eth0" if each in [*present, LOOPBACK] else None)
+    monkeypatch.setattr(address_change, "find_interface", lambda each: "eth0" if each in [*present, LOOPBACK] else None)
 
     async def run(steps, *, advertise=OLD, original=OLD, peer=OTHER, is_automatic=True, expired_for_s=0):
         config = DaemonConfig(data_dir=tmp_path, advertise=advertise, is_address_automatic=is_automatic)
@@ -32,7 +32,7 @@ def play(monkeypatch, tmp_path):
         fsm, restart = SimpleNamespace(state=SimpleNamespace(nodes=nodes, addresses={FLOATING})), trio.Event()
         present[:] = [advertise]
         corrected_s = trio.current_time() + expired_for_s
-        watch = AddressChange(config, fsm, original, restart.set, lambda _: trio.current_time() < corrected_s)
+        watch = AddressChangeWatcher(config, fsm, original, restart.set, lambda _: trio.current_time() < corrected_s)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(watch.run)
             for seconds, addresses in steps:

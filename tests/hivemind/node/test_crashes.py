@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hivemind.node.crashes import FILE, REMEMBERED_S, record_start, record_stop
+from hivemind.node.crashes import CRASH_RETENTION_S, FILE, record_start, record_stop
 
 
 def test_crashes_add_up_until_they_are_old_or_a_daemon_stops_in_order(tmp_path: Path) -> None:
     assert [record_start(tmp_path, now_s) for now_s in (0, 10, 30)] == [[], [0], [20, 0]]
-    assert record_start(tmp_path, REMEMBERED_S + 20) == [REMEMBERED_S - 10, 0]
+    assert record_start(tmp_path, CRASH_RETENTION_S + 20) == [CRASH_RETENTION_S - 10, 0]
     record_stop(tmp_path)
-    assert record_start(tmp_path, REMEMBERED_S + 30) == []
+    assert record_start(tmp_path, CRASH_RETENTION_S + 30) == []
 
 
 def test_a_record_that_cannot_be_read_or_written_stops_no_daemon(tmp_path: Path) -> None:

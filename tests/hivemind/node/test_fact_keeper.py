@@ -14,7 +14,7 @@ from consensus.model.node import ConditionKind, NodeFacts
 from hivemind.config import DaemonConfig
 from hivemind.machine import examination
 from hivemind.node import fact_keeper
-from hivemind.node.fact_keeper import POLL_S, FactKeeper
+from hivemind.node.fact_keeper import POLL_S, FactsReporter
 from runtime.engine.docker.engine import DockerEngine
 from runtime.node.conditions import NodeConditions
 from tests.runtime.fake_engine import FakeEngine
@@ -35,14 +35,14 @@ async def test_a_missing_memory_controller_is_shown(limits_memory, tmp_path, mon
     monkeypatch.setattr(engine, "info", read_info)
     parts = {"facts": facts, "gather": lambda _: facts, "conditions": conditions, "data_dir": tmp_path}
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(FactKeeper("n1", "b", cluster.fsm, cluster, engine, **parts).run)
+        nursery.start_soon(FactsReporter("n1", "b", cluster.fsm, cluster, engine, **parts).run)
         await wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
     assert conditions.has(ConditionKind.NO_MEMORY_LIMITS) is not limits_memory
 
     for method in ("ping", "info"):
         monkeypatch.setattr(DockerEngine, method, read_info)
-    found, _ = await examination._engine(
+    found, _ = await examination._check_engine(
         DaemonConfig(data_dir=tmp_path, advertise="127.0.0.1", docker_host=f"unix://{tmp_path}/none")
     )
     assert ("cgroup_enable=memory" in str(found)) is not limits_memory
@@ -59,7 +59,7 @@ async def test_facts_are_gathered_again_after_the_machine_changes(fact, tmp_path
     nodes = {"n1": SimpleNamespace(boot_id="b", facts=facts)}
     fsm = SimpleNamespace(watch=SimpleNamespace(index=1), state=SimpleNamespace(nodes=nodes))
     parts = {"gather": lambda _: gathered.append(size.total) or facts, "conditions": NodeConditions()}
-    nursery.start_soon(FactKeeper("n1", "b", fsm, None, FakeEngine(), facts=facts, data_dir=tmp_path, **parts).run)
+    nursery.start_soon(FactsReporter("n1", "b", fsm, None, FakeEngine(), facts=facts, data_dir=tmp_path, **parts).run)
     for total in (100, 102, 200):
         size.total = total
         await trio.sleep(2.5 * POLL_S)

@@ -27,7 +27,7 @@ def printed(program: str) -> str:
 
 def test_a_cycle_that_has_lived_for_long_is_freed() -> None:
     program = """
-heap.LONGEST_COLLECTION_S = float("inf")
+heap.MAX_COLLECTION_S = float("inf")
 heap.tune_garbage_collector()
 old = Cycle()
 gc.collect()
@@ -48,10 +48,10 @@ def count_visits():
     visited.append(len(gc.get_objects()))
     return sum(visited)
 
-heap.time, heap.LONGEST_COLLECTION_S = types.SimpleNamespace(thread_time=count_visits), 12_000
+heap.time, heap.MAX_COLLECTION_S = types.SimpleNamespace(thread_time=count_visits), 12_000
 heap.tune_garbage_collector()
 rows = [[] for _ in range(200_000)]
-print(max(visited) / heap.LONGEST_COLLECTION_S)
+print(max(visited) / heap.MAX_COLLECTION_S)
 """
     assert 1 < float(printed(program)) < 1.5
 
@@ -72,7 +72,7 @@ async def fail_in_thread(state):
 async def main(times_limit):
     heap.tune_garbage_collector()
     gc.disable()
-    heap.time = types.SimpleNamespace(thread_time=itertools.count(0, times_limit * heap.LONGEST_COLLECTION_S).__next__)
+    heap.time = types.SimpleNamespace(thread_time=itertools.count(0, times_limit * heap.MAX_COLLECTION_S).__next__)
     state = State()
     alive = weakref.ref(state)
     await fail_in_thread(state)

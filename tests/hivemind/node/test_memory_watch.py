@@ -11,7 +11,7 @@ from consensus import clock
 from consensus.commands import AcknowledgeAlert
 from consensus.replica.proposer import LocalProposer
 from hivemind.node import memory_watch
-from hivemind.node.memory_watch import SHOWN_S, MemoryWatch
+from hivemind.node.memory_watch import ALERT_DURATION_S, MemoryWatch
 from runtime.node.oom_kills import OomKill
 from tests.consensus.apply.test_backup import feed_with
 
@@ -43,5 +43,7 @@ async def test_the_alert_follows_the_kills(
     feed.accepted(AcknowledgeAlert("out-of-memory.n1", "admin"))
     assert await wait(601) == ""
     for _ in range(2):
-        assert (await wait(SHOWN_S - 1, OomKill(True))).startswith("the containers of node n1 together ran out")
+        assert (await wait(ALERT_DURATION_S - 1, OomKill(True))).startswith(
+            "the containers of node n1 together ran out"
+        )
     assert await wait(1201) == ""

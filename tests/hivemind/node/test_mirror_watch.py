@@ -14,7 +14,7 @@ from consensus.queries.volume_groups import find_group
 from hivemind.node import mirror_watch
 from hivemind.observability.mirror_metrics import collect_copy_metrics
 from hivemind.orchestrator import failure_alerts
-from runtime.images.needs import needs_of
+from runtime.images.needs import find_needed_images
 from tests.runtime.volumes.hosts import World
 
 NOW_S = 1000.0
@@ -76,7 +76,11 @@ def test_the_leader_resolves_an_alert_that_no_writer_watches(world, change):
 
 
 def test_a_mirror_keeps_the_images_of_the_apps(world):
-    assert needs_of(world.state, "b").now == needs_of(world.state, "a").now != needs_of(world.state, "c").now
+    assert (
+        find_needed_images(world.state, "b").now
+        == find_needed_images(world.state, "a").now
+        != find_needed_images(world.state, "c").now
+    )
 
 
 def test_the_gauge_has_a_sample_for_each_copy():

@@ -8,21 +8,21 @@ import msgspec
 
 from hivemind.cluster import known_peers
 from hivemind.node import engine_memory
-from hivemind.node.engine_memory import EngineMemory
-from hivemind.node.process import address_before
+from hivemind.node.engine_memory import StoredEngine
+from hivemind.node.process import find_previous_address
 from tests.runtime.local_cluster import FACTS
 
 
 def test_only_a_node_with_others_has_an_address_to_wait_for(tmp_path: Path) -> None:
     """A cluster of one node also starts without a network, such as on a laptop."""
-    assert address_before(tmp_path) == ""
+    assert find_previous_address(tmp_path) == ""
     for own, others, expected in (
         ("10.0.0.2", [], ""),
         ("10.0.0.2", ["10.0.0.3"], "10.0.0.2"),
         ("127.0.0.2", ["127.0.0.3"], ""),
     ):
         facts = msgspec.structs.replace(FACTS, address=own)
-        engine_memory.save(tmp_path, EngineMemory(docker_host="", facts=facts))
+        engine_memory.save(tmp_path, StoredEngine(docker_host="", facts=facts))
         peers = [(f"n{i}", address, 7946) for i, address in enumerate([own, *others])]
         (tmp_path / known_peers.FILE).write_bytes(msgspec.msgpack.encode(peers))
-        assert address_before(tmp_path) == expected
+        assert find_previous_address(tmp_path) == expected

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus import clock
 from consensus import commands as c
 from consensus.replica.proposer import LocalProposer
-from hivemind.node.target_watch import CHECK_INTERVAL_S, RECENT_S, TargetWatch, find_foreign_write
+from hivemind.node.target_watch import CHECK_INTERVAL_S, RECENT_S, BackupTargetWatch, find_foreign_write
 from runtime.databases.catalog import Chunk, History
 from runtime.volumes.backups.names import backup_name
 from runtime.volumes.backups.store import StoreError
@@ -70,7 +70,7 @@ async def test_the_alert_follows_the_target(
     monkeypatch.setattr(clock, "now_s", lambda: NOW_S + trio.current_time())
     feed, target = feed_with(spec()), Target()
     proposer = LocalProposer(feed.fsm, now_s=clock.now_s)
-    nursery.start_soon(TargetWatch("n1", feed.fsm, proposer, target, trio.lowlevel.checkpoint).run)
+    nursery.start_soon(BackupTargetWatch("n1", feed.fsm, proposer, target, trio.lowlevel.checkpoint).run)
 
     async def is_raised(after_s: float = CHECK_INTERVAL_S, *, writes: bool = False) -> bool:
         await trio.sleep(2)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.interfaces.exports import ExportStatus
-from hivemind.observability.export_metrics import of_exports
+from hivemind.observability.export_metrics import collect_export_metrics
 from hivemind.observability.metrics import Metrics
 
 
@@ -14,7 +14,7 @@ def test_exports_that_are_off_are_left_out() -> None:
         ExportStatus(name="tracing", state="off"),
     ]
     figures = Metrics()
-    figures.add("health", of_exports(lambda: statuses))
+    figures.add("health", collect_export_metrics(lambda: statuses))
     lines = figures.render(["health"]).decode().splitlines()
     assert [line for line in lines if not line.startswith("#")] == [
         'hivemind_export_failing{export="logging"} 1.0',

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 import structlog
 
-from hivemind.observability.logs import StandardError, Threshold, rename_stack
+from hivemind.observability.logs import LevelFilter, StderrLogger, rename_stack
 
 
 def test_the_level_can_change() -> None:
-    threshold = Threshold("warning")
+    threshold = LevelFilter("warning")
     with pytest.raises(structlog.DropEvent):
         threshold(None, "info", {"event": "x"})
     threshold.level = "info"
@@ -21,7 +21,7 @@ def test_the_level_can_change() -> None:
 
 def test_a_full_disk_raises_no_error_in_the_code_that_logs(tmp_path: Path) -> None:
     full = os.open("/dev/full", os.O_WRONLY)
-    output = StandardError(full)
+    output = StderrLogger(full)
     output.info("one")
     output.error("two")
     file = tmp_path / "log"

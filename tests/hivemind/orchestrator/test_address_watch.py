@@ -8,7 +8,7 @@ from consensus import commands as c
 from consensus.model.address import FloatingAddress
 from consensus.model.event import EventPosition
 from hivemind.observability.address_metrics import collect_address_metrics
-from hivemind.orchestrator.address_watch import LASTING_S, Observer
+from hivemind.orchestrator.address_watch import ALERT_DELAY_S, Observer
 from runtime.addresses.services import AddressStatus
 from tests.consensus.making import Feed
 
@@ -23,10 +23,10 @@ class Leader:
         self.feed.accepted(c.CreateAddress(FloatingAddress(address=ADDRESS)))
 
     def see(self, rounds=2, **statuses):
-        """Return the alerts by kind, after rounds that are `LASTING_S` apart."""
+        """Return the alerts by kind, after rounds that are `ALERT_DELAY_S` apart."""
         answers = {node_id: {ADDRESS: status} for node_id, status in statuses.items()}
         for _ in range(rounds):
-            self.now_s += LASTING_S
+            self.now_s += ALERT_DELAY_S
             self.feed.accepted(*self.observer.plan(self.feed.state, answers, self.now_s, self.now_s))
         assert self.observer.plan(self.feed.state, answers, self.now_s, self.now_s) == []
         return {alert.kind: alert.message for alert in self.feed.state.alerts.values()}

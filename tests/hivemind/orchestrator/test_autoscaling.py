@@ -19,7 +19,7 @@ from consensus.outcomes import Refusal, RefusalCode
 from consensus.replica.events import Gap
 from hivemind.orchestrator import placement, rollout
 from hivemind.orchestrator.autoscaling import Autoscaling, Recommendation, replicas_for, stabilised
-from hivemind.orchestrator.cpu_use import FRESH_S, CpuUse
+from hivemind.orchestrator.cpu_use import MAX_READING_AGE_S, CpuUse
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from runtime.engine.base import CpuTime
 from tests.consensus.making import Feed, running, spec
@@ -104,7 +104,7 @@ def test_use_is_averaged_over_the_window_and_dropped_when_stale() -> None:
         # Idle for 20 s, then one core.
         use.note({"a": CpuTime(1e9 + second, max(0.0, second - 20.0))}, float(second))
     assert use.cores(["a", "b"], 39.0) == {"a": pytest.approx(1.0)}
-    assert use.cores(["a"], 39.0 + FRESH_S + 1) == {}
+    assert use.cores(["a"], 39.0 + MAX_READING_AGE_S + 1) == {}
     use.note({"a": CpuTime(1e9 + 41, 0.5)}, 41.0)
     assert use.cores(["a"], 41.0) == {}, "started again, it counts from nothing"
     use.note({"a": CpuTime(1e9 + 43, 1.5)}, 43.0)
@@ -166,7 +166,7 @@ class Watch:
             if measured:
                 readings = {task.id: CpuTime(self.now_s, self.used_s[task.id]) for task in tasks}
                 self.autoscaling.use.note(readings, self.now_s)
-            self.autoscaling.look(self.feed.state, self.now_s)
+            self.autoscaling.check_once(self.feed.state, self.now_s)
             for command in self.autoscaling.plan(self.feed.state, self.now_s):
                 self.feed.accepted(command)
                 assert not self.autoscaling.plan(self.feed.state, self.now_s)

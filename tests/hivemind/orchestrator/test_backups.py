@@ -9,7 +9,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.store.tables import TABLES
 from hivemind.orchestrator.backups import BackupWatch, due_s
-from hivemind.orchestrator.rewinding import Rewinding
+from hivemind.orchestrator.rewinding import ScheduleRewinder
 from hivemind.orchestrator.verifications import VerificationWatch
 from tests.consensus import making
 from tests.consensus.apply.test_backup import feed_with, row, spec
@@ -101,7 +101,7 @@ def feed_at_level(*specs: BackupSpec) -> Feed:
 
 
 def test_a_schedule_that_a_wrong_clock_has_advanced_comes_back() -> None:
-    feed, watch, rewinding, ahead_s = feed_at_level(spec()), BackupWatch(), Rewinding(), 365 * 86_400.0
+    feed, watch, rewinding, ahead_s = feed_at_level(spec()), BackupWatch(), ScheduleRewinder(), 365 * 86_400.0
     feed.accepted(*watch.plan(feed.state, ahead_s), c.EndBackup("nightly", 1, stored="x"))
     assert (watch.plan(feed.state, 1200.0), rewinding.plan(feed.state, ahead_s - 30)) == ([], [])
     feed.accepted(*rewinding.plan(feed.state, 1100.0))

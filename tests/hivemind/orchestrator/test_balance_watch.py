@@ -12,7 +12,7 @@ def test_deleted_apps_cause_a_search_but_are_not_remembered():
     feed.add_nodes(2)
     feed.accepted(c.DeployApp(spec("web", 2)))
     watch.touched(["web", "deleted"])
-    assert watch.look(feed.state, 0.0, 1e6) == {"web"}
-    assert watch.look(feed.state, 10.0, 1e6) is None
+    assert watch.check_once(feed.state, 0.0, 1e6) == {"web"}
+    assert watch.check_once(feed.state, 10.0, 1e6) is None
     watch.touched(["deleted"])
-    assert watch.look(feed.state, 20.0, 1e6) == frozenset()
+    assert watch.check_once(feed.state, 20.0, 1e6) == frozenset()

@@ -6,14 +6,14 @@ from unittest.mock import Mock
 
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import Alert, AlertKind, Severity
-from consensus.queries.damage import LEAST_ALERT_S
-from hivemind.alerting.notifier import Pace
-from hivemind.orchestrator.volumes.keeper import VolumeKeeper
+from consensus.queries.damage import MIN_ALERT_DURATION_S
+from hivemind.alerting.notifier import NotificationTiming
+from hivemind.orchestrator.volumes.keeper import VolumeController
 from tests.consensus.making import Feed
 
 
 async def plan(alert, now_s):
-    keeper = VolumeKeeper(Mock(), Mock(), Mock(), Mock(), lambda: now_s)
+    keeper = VolumeController(Mock(), Mock(), Mock(), Mock(), lambda: now_s)
     (feed := Feed()).accepted(RaiseAlert(alert))
     return await keeper._plan(feed.state, Mock())
 
@@ -25,6 +25,8 @@ async def test_a_repaired_replica_is_reported_for_a_minute():
     (command,), due_at_s = await plan(alert, 101.0)
     assert isinstance(command, RaiseAlert)
     assert command.alert.message.endswith("was rebuilt or removed. Check that node's disk")
-    assert due_at_s == 100.0 + LEAST_ALERT_S > 100.0 + Pace().gather_s + Pace().pause_s
+    assert (
+        due_at_s == 100.0 + MIN_ALERT_DURATION_S > 100.0 + NotificationTiming().gather_s + NotificationTiming().pause_s
+    )
     assert (await plan(command.alert, 102.0))[0] == []
     assert (await plan(command.alert, due_at_s))[0] == [ResolveAlert(alert.id)]

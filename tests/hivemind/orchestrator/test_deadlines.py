@@ -9,7 +9,7 @@ from consensus import commands as c
 from consensus.log.features import PATIENT_ROLLOUTS
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, Move
-from consensus.model.findings import MOST_RESTARTS
+from consensus.model.findings import MAX_RESTARTS
 from consensus.model.health_check import HealthCheck
 from consensus.model.hook import Hook, Hooks
 from consensus.model.restart import RestartPolicy
@@ -69,7 +69,7 @@ def test_the_deadline_begins_when_the_migration_ends(skew_s):
 
 def test_a_migration_in_a_restart_loop_is_no_progress():
     feed, migration = start_migration()
-    feed.report(running(restart_count=MOST_RESTARTS), migration.id)
+    feed.report(running(restart_count=MAX_RESTARTS), migration.id)
     assert fails(feed, migration.created_at_s + HOUR_S, "migrate")
 
 

@@ -16,7 +16,7 @@ from consensus.model.strategy import RollingUpdate
 from consensus.model.task import Health, Task
 from hivemind.orchestrator import replicas, rolling
 from hivemind.orchestrator.failed_replicas import READ_TIMEOUT_S, with_failed_replicas
-from runtime.container_access import LINES, TEXT_LENGTH, shortened
+from runtime.container_access import LINES, TEXT_LENGTH, truncate_log_tail
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, serve_all
 
@@ -76,7 +76,9 @@ async def test_a_node_that_does_not_answer_does_not_delay_the_rollback(
 
 
 def test_number_and_length_of_the_lines_are_limited() -> None:
-    assert shortened([str(number) for number in range(100)]) == [str(number) for number in range(100 - LINES, 100)]
-    assert shortened(["x" * 1500, "y" * 1500, "z"]) == ["y" * 1500, "z"]
-    assert shortened(["x" * 100_000]) == ["x" * TEXT_LENGTH + "…"]
-    assert shortened([]) == []
+    assert truncate_log_tail([str(number) for number in range(100)]) == [
+        str(number) for number in range(100 - LINES, 100)
+    ]
+    assert truncate_log_tail(["x" * 1500, "y" * 1500, "z"]) == ["y" * 1500, "z"]
+    assert truncate_log_tail(["x" * 100_000]) == ["x" * TEXT_LENGTH + "…"]
+    assert truncate_log_tail([]) == []

@@ -9,7 +9,7 @@ from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
 from consensus.model.task import TaskState
 from hivemind.orchestrator import replicas, rolling, rollout
-from hivemind.orchestrator.followers import Followers
+from hivemind.orchestrator.followers import DependentRestarts
 from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_new_versions import founded
 from tests.hivemind.orchestrator.test_reconcilers import serve_all
@@ -17,7 +17,7 @@ from tests.hivemind.orchestrator.test_reconcilers import serve_all
 
 def restarted(feed: Feed) -> list[str]:
     """Lets the leader do all that it finds, and returns the apps that it restarted, in this order."""
-    followers, names = Followers(), []
+    followers, names = DependentRestarts(), []
     for _ in range(40):
         restarts = followers.plan(feed.state, feed.state.apps)
         names += [command.name for command in restarts]
@@ -40,7 +40,7 @@ def test_an_app_restarts_after_the_one_that_it_follows() -> None:
     assert restarted(feed) == []
 
     feed.accepted(c.RestartApp(name="db"))
-    assert Followers().plan(feed.state, feed.state.apps) == [], "first db itself"
+    assert DependentRestarts().plan(feed.state, feed.state.apps) == [], "first db itself"
     assert restarted(feed) == ["web"]
 
     feed.accepted(c.CreateDeployment(app="db", change=Change(image="new"), execute=True))

@@ -16,7 +16,7 @@ from consensus.model.volume import Volume
 from consensus.replica.events import History
 from consensus.replica.fingerprint import Fingerprint
 from consensus.replica.restoring import restore_image
-from consensus.replica.snapshot import Image
+from consensus.replica.snapshot import StateSnapshot
 from hivemind.orchestrator import global_apps, placement, replicas, unisolated
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import CLUSTER, Feed, facts, running, spec
@@ -118,7 +118,7 @@ def test_what_ran_unguarded_in_an_older_backup_goes_on():
     feed = cluster(OFF, level=3)
     deploy(feed, "internal")
     empty = {"fingerprint": Fingerprint(()), "sessions": [], "parts": [], "history": History((), None)}
-    backup = Image(index=feed.fsm.index, state=feed.state, **empty)
+    backup = StateSnapshot(index=feed.fsm.index, state=feed.state, **empty)
     image = restore_image(backup, CLUSTER, admin=None, time_s=9.0)
     assert image.state.cluster.unguarded.keys() == {"shop/db"}
 

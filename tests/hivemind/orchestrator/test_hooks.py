@@ -152,14 +152,14 @@ def test_hooks_stop_after_their_timeout_or_with_their_deployment() -> None:
 def test_the_output_of_hooks_is_kept_for_the_newest_deployments() -> None:
     feed = cluster(1)
     feed.accepted(c.DeployApp(spec("web", 0)))
-    for number in range(hooks.KEPT + 2):
+    for number in range(hooks.KEPT_DEPLOYMENTS + 2):
         _deploy(feed, RollingUpdate(hooks=Hooks(pre=HOOK)), f"image-{number}")
         _hook_ends(feed, "pre")
         _settle(feed)
         assert _deployment(feed).status is DeploymentStatus.COMPLETED
-    feed.accepted(*hooks.forgotten(feed.state))
-    assert len(feed.state.runs) == hooks.KEPT
-    assert hooks.forgotten(feed.state) == []
+    feed.accepted(*hooks.plan_pruning(feed.state))
+    assert len(feed.state.runs) == hooks.KEPT_DEPLOYMENTS
+    assert hooks.plan_pruning(feed.state) == []
 
 
 @pytest.mark.parametrize(

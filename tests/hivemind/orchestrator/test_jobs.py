@@ -10,8 +10,8 @@ from consensus.model.job import JobSpec, KeptRuns
 from consensus.model.run import JobRunStatus
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.orchestrator import jobs, rescheduling, runs
-from hivemind.orchestrator.agenda import Agenda
-from hivemind.orchestrator.rewinding import Rewinding
+from hivemind.orchestrator.agenda import Timers
+from hivemind.orchestrator.rewinding import ScheduleRewinder
 from tests.consensus.making import Feed, running, spec
 
 DONE = TaskStatus(state=TaskState.COMPLETED, exit_code=0)
@@ -52,8 +52,8 @@ def test_a_run_after_its_starting_deadline_is_skipped() -> None:
 def test_a_step_back_of_the_clock_repeats_no_run() -> None:
     feed = feed_with(schedule="@daily")
     feed.accepted(*jobs.plan(feed.state, ["backup"], 86_400.0))
-    assert Rewinding().plan(feed.state, 86_400.0 - 600) == []
-    feed.accepted(*Rewinding().plan(feed.state, 2000.0))
+    assert ScheduleRewinder().plan(feed.state, 86_400.0 - 600) == []
+    feed.accepted(*ScheduleRewinder().plan(feed.state, 2000.0))
     skip = c.ScheduleRun("backup", 86_400.0, "it had already run before the clock was set back")
     assert jobs.plan(feed.state, ["backup"], 86_430.0) == [skip]
     assert jobs.plan(feed.state, ["backup"], 2 * 86_400.0) == [c.ScheduleRun("backup", 2 * 86_400.0)]
@@ -203,7 +203,7 @@ def test_running_attempts_of_a_lost_node_are_repeated_but_not_finished_ones() ->
 
 
 def test_the_agenda_names_what_is_due_and_forgets_replaced_instants() -> None:
-    agenda = Agenda()
+    agenda = Timers()
     agenda.note("a", 10.0)
     agenda.note("b", 5.0)
     agenda.note("a", 20.0)

@@ -87,12 +87,12 @@ class TestObserver:
     def test_only_doubted_nodes_are_pinged(self) -> None:
         observer = Observer("n0", CONFIG)
         nodes = [node(NodeStatus.READY, "n0"), node(NodeStatus.READY)]
-        assert observer.look(nodes, {"n1": view(ALIVE)}, 0.0) == frozenset()
-        assert observer.look(nodes, {"n1": view(SUSPECT)}, 1.0) == {"n1"}
+        assert observer.check_once(nodes, {"n1": view(ALIVE)}, 0.0) == frozenset()
+        assert observer.check_once(nodes, {"n1": view(SUSPECT)}, 1.0) == {"n1"}
 
     def test_silence_counts_from_the_first_ping_and_from_each_answer(self) -> None:
         observer = Observer("n0", CONFIG)
-        observer.look([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 10.0)
+        observer.check_once([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 10.0)
         assert observer.evidence(11.5)["n1"].silent_s == 1.5
         observer.answered("n1", 12.0)
         found = observer.evidence(12.5)["n1"]
@@ -104,39 +104,39 @@ class TestObserver:
     def test_silence_during_a_restart_does_not_count_against_the_new_run(self) -> None:
         """Gossip may suspect the node again right after its start, because of old messages that are still spreading."""
         observer = Observer("n0", CONFIG)
-        observer.look([node(NodeStatus.RESTARTING)], {"n1": view(DEAD, restarting=True)}, 10.0)
-        observer.look([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 15.0)
+        observer.check_once([node(NodeStatus.RESTARTING)], {"n1": view(DEAD, restarting=True)}, 10.0)
+        observer.check_once([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 15.0)
         assert observer.evidence(15.5)["n1"].silent_s == 0.5
-        observer.look([replace(node(NodeStatus.READY), boot_id="boot2")], {"n1": view(SUSPECT)}, 16.0)
+        observer.check_once([replace(node(NodeStatus.READY), boot_id="boot2")], {"n1": view(SUSPECT)}, 16.0)
         assert observer.evidence(16.5)["n1"].silent_s == 0.5
 
     def test_the_silence_of_an_earlier_doubt_does_not_count(self) -> None:
         observer = Observer("n0", CONFIG)
-        observer.look([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 10.0)
-        observer.look([node(NodeStatus.READY)], {"n1": view(ALIVE)}, 11.0)
+        observer.check_once([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 10.0)
+        observer.check_once([node(NodeStatus.READY)], {"n1": view(ALIVE)}, 11.0)
         observer.answered("n1", 11.1)
-        observer.look([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 20.0)
+        observer.check_once([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 20.0)
         assert observer.evidence(20.0)["n1"].silent_s == 0.0
 
     def test_a_new_leader_gives_gossip_time_to_find_all_nodes(self) -> None:
         observer = Observer("n0", CONFIG)
-        assert observer.look([node(NodeStatus.READY)], {}, 100.0) == frozenset()
+        assert observer.check_once([node(NodeStatus.READY)], {}, 100.0) == frozenset()
         assert CONFIG.unheard_grace_s + 100.0 in observer.deadlines_s()
-        assert observer.look([node(NodeStatus.READY)], {}, 110.0) == {"n1"}
+        assert observer.check_once([node(NodeStatus.READY)], {}, 110.0) == {"n1"}
 
     def test_time_in_a_status_is_measured_by_the_leaders_clock(self) -> None:
         observer = Observer("n0", CONFIG)
-        observer.look([node(NodeStatus.RESTARTING)], {}, 100.0)
-        observer.look([node(NodeStatus.RESTARTING)], {}, 130.0)
+        observer.check_once([node(NodeStatus.RESTARTING)], {}, 100.0)
+        observer.check_once([node(NodeStatus.RESTARTING)], {}, 130.0)
         assert observer.evidence(131.0)["n1"].in_status_s == 31.0
         assert 160.0 in observer.deadlines_s()
-        observer.look([node(NodeStatus.LOST)], {}, 161.0)
+        observer.check_once([node(NodeStatus.LOST)], {}, 161.0)
         assert observer.evidence(161.0)["n1"].in_status_s == 0.0
 
     def test_a_lost_node_that_is_alive_in_gossip_is_pinged(self) -> None:
         observer = Observer("n0", CONFIG)
-        assert observer.look([node(NodeStatus.LOST)], {"n1": view(DEAD)}, 0.0) == frozenset()
-        assert observer.look([node(NodeStatus.LOST)], {"n1": view(ALIVE)}, 1.0) == {"n1"}
+        assert observer.check_once([node(NodeStatus.LOST)], {"n1": view(DEAD)}, 0.0) == frozenset()
+        assert observer.check_once([node(NodeStatus.LOST)], {"n1": view(ALIVE)}, 1.0) == {"n1"}
         assert not observer.evidence(1.0)["n1"].answers
 
 

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from consensus import commands as c
-from consensus.apply.app import TASKS_AT_ONCE
+from consensus.apply.app import MAX_TASKS_PER_COMMAND
 from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.model.task import Task
 from consensus.raft.errors import BarrierFailed, ChangeRefused
@@ -177,7 +177,7 @@ async def test_a_deposed_leaders_round_is_cancelled(autojump_clock: trio.testing
         proposed = len(stage.door.proposed)
         await trio.sleep(60)
         assert len(stage.door.proposed) == proposed == 2
-        made = TASKS_AT_ONCE + TASKS_PER_COMMAND
+        made = MAX_TASKS_PER_COMMAND + TASKS_PER_COMMAND
         assert stage.unplaced() == made, "those of the entry that deploys, and of the first that was proposed"
         stage.raft.elected.set()
         await trio.sleep(120)

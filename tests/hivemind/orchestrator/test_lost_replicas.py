@@ -10,7 +10,7 @@ from consensus.model.volume_group import LEASE_S
 from consensus.queries.drain import count_available
 from hivemind.orchestrator import placement, replicas, rescheduling
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.volumes.failover import describe_waiting
+from hivemind.orchestrator.volumes.failover import describe_blocked_failover
 from tests.consensus.making import running, spec
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
 
@@ -102,7 +102,7 @@ def test_without_a_complete_copy_the_alert_leads_to_the_kept_one():
     group = cluster.group
     cluster.accepted(c.DelayFailover(group.id, group.failover.id, False, cluster.choose(), lacks_copy=True))
 
-    advice = describe_waiting(cluster.state, cluster.group, cluster.group.failover)
+    advice = describe_blocked_failover(cluster.state, cluster.group, cluster.group.failover)
     assert "promote" not in advice
     assert f"`hivemind stop db -n default`, then `hivemind volume kept restore {kept.id} -n default`" in advice
     for command in (c.StopApp("db"), c.RestoreKeptCopy(kept.id, "data"), c.StartApp("db")):

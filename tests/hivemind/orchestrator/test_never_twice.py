@@ -11,7 +11,7 @@ from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.node import NodeStatus
 from consensus.model.strategy import Canary, RollingUpdate, Simple, Strategy
 from consensus.model.task import Task
-from consensus.queries.drain import Remaining, measure_drain_progress
+from consensus.queries.drain import DrainItem, measure_drain_progress
 from hivemind.orchestrator import replicas, rescheduling, rolling, rollout
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
@@ -97,7 +97,7 @@ def test_a_drain_stops_only_replicas_that_min_available_does_not_need() -> None:
     progress = measure_drain_progress(feed.state, feed.state.nodes[drained])
     assert progress is not None
     assert progress.remaining == [
-        Remaining(
+        DrainItem(
             task.id,
             "db",
             "it must not run twice and so would stop first, but min_available (1) does not allow that; more replicas,"

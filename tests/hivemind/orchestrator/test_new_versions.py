@@ -14,7 +14,7 @@ from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.strategy import BlueGreen
 from consensus.outcomes import Refusal, RunStarted
 from hivemind.orchestrator import replicas, rolling, rollout
-from hivemind.orchestrator.new_versions import SETTLE_S, DataWatch
+from hivemind.orchestrator.new_versions import SETTLE_S, NewVersionWatch
 from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_reconcilers import serve_all
 
@@ -49,7 +49,7 @@ def began(*mounts: DataMount, count: int = 2, **more: Any) -> Feed:
 
 def settle(feed: Feed) -> Deployment | None:
     """Let the leader do all that it finds, and return the newest deployment."""
-    watch = DataWatch()
+    watch = NewVersionWatch()
     for _ in range(30):
         found = [
             *watch.plan(feed.state, feed.state.apps, 1060.0 + feed.fsm.index),
@@ -177,7 +177,7 @@ def test_new_versions_wait_a_moment_for_further_ones() -> None:
     """Only users of secrets are searched, and only when a secret has changed or the moment is over."""
     feed = began(DataMount(name="a"))
     feed.accepted(c.DeployApp(spec("other")))
-    watch = DataWatch()
+    watch = NewVersionWatch()
     assert watch.plan(feed.state, ["web", "other"], 0.0) == []
     assert watch.due_at_s == float("inf")
     renew(feed, "a")

@@ -9,7 +9,7 @@ import pytest
 from consensus import commands as c
 from consensus.model.job import JobSpec
 from consensus.store.state import State
-from hivemind.orchestrator.agenda import Agenda
+from hivemind.orchestrator.agenda import Timers
 from hivemind.orchestrator.changed_names import ChangedNames
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.observer import Observer
@@ -77,7 +77,7 @@ def test_a_job_is_due_until_its_run_is_scheduled(order: int) -> None:
 
 
 def test_an_agenda_names_what_is_due_until_another_instant_is_noted() -> None:
-    agenda = Agenda()
+    agenda = Timers()
     agenda.note("a", 10.0)
     agenda.note("b", 20.0)
     assert (list(agenda.due(9.0)), agenda.next_s) == ([], 10.0)

@@ -14,7 +14,7 @@ from consensus.queries.deadline import find_deadline_s
 from hivemind.orchestrator import rolling
 from hivemind.orchestrator.volumes.groups import make_plan
 from hivemind.orchestrator.volumes.growth import RETRY_S, ReplicaGrowth
-from runtime.volumes.gateway import POOL_ROOM, USAGE
+from runtime.volumes.gateway import POOL_CAPACITY, USAGE
 from runtime.volumes.results import VolumeContents
 from tests.api import conftest
 from tests.api.conftest import NOW_S
@@ -31,7 +31,7 @@ class Growing(CopyWorld):
     def __init__(self):
         super().__init__()
         self.room = {"node-2": 10 * GIB, "node-3": 20 * GIB}
-        self.nodes.handlers |= {USAGE: self._measure, POOL_ROOM: self._read_room}
+        self.nodes.handlers |= {USAGE: self._measure, POOL_CAPACITY: self._read_room}
         self.growth = ReplicaGrowth(self.fsm, self.proposer, None, self.nodes)
 
     async def _measure(self, node_id, name):

@@ -151,7 +151,7 @@ def test_no_move_happens_before_the_announced_time(seed: int, steps: int) -> Non
         feed(random_command(rng, feed.state))
     wall_s = _now_s(feed)
     for _ in range(20):
-        commands, due_at_s = rollout.judge(feed.state, wall_s)
+        commands, due_at_s = rollout.evaluate(feed.state, wall_s)
         assert commands == rollout.plan(feed.state, wall_s)
         assert (due_at_s == wall_s) == bool(_for_now(feed, wall_s)), (due_at_s, wall_s)
         if due_at_s in (wall_s, INF):
@@ -180,7 +180,7 @@ def test_a_round_decides_once_about_each_rollout(monkeypatch: pytest.MonkeyPatch
             job.make()
     assert judged == ["web"]
     assert plans.due_at_s > _now_s(feed)
-    assert plans.due_at_s == rollout.judge(feed.state, _now_s(feed))[1]
+    assert plans.due_at_s == rollout.evaluate(feed.state, _now_s(feed))[1]
 
 
 def _for_now(feed: Feed, wall_s: float) -> list[rollout.Command]:

@@ -46,7 +46,7 @@ def test_a_rollback_does_not_wait_for_a_blocked_drain() -> None:
     feed = _turned_back(drained=True)
     feed.accepted(*rolling.plan(feed.state, ["web"]))
     place_all(feed)
-    assert any(task.lacks_place for task in feed.tasks())
+    assert any(task.is_unschedulable for task in feed.tasks())
     (command,) = rollout.plan(feed.state, 1000.0)
     assert isinstance(command, c.AdvanceDeployment)
     assert (command.move, command.message) == (Move.ROLLED_BACK, "2 of 2 fail")

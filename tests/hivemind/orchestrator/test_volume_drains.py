@@ -12,7 +12,7 @@ from consensus.queries.drain import measure_drain_progress
 from consensus.queries.replica_volumes import OWNER
 from consensus.queries.volume_groups import find_group
 from consensus.queries.volume_moves import list_mirrored
-from hivemind.cloud.pools.spare import Remainder, data_on, why_kept
+from hivemind.cloud.pools.spare import ScaleDownSimulation, describe_data_at_risk, explain_why_kept
 from hivemind.orchestrator import rolling
 from tests.consensus.making import spec
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
@@ -137,7 +137,7 @@ def test_a_node_with_the_only_data_is_removed_only_by_force():
     assert "still writes volume 'data'" in cluster(c.RemoveNode("n1")).message
     cluster.lose_writer()
     assert "may be the newest data of volume data" in cluster(c.RemoveNode("n2")).message
-    assert data_on(cluster.state, "n2") == "it has a replica of volume data, whose writer is lost"
+    assert describe_data_at_risk(cluster.state, "n2") == "it has a replica of volume data, whose writer is lost"
     cluster.accepted(c.SetMaintenance(node_id="n2", enable=True, drain=True))
     assert [(name, blocked) for name, _, blocked, _ in read_drain(cluster, "n2")] == [("data", True)]
     assert not isinstance(cluster(c.RemoveNode("n3")), Refusal)
@@ -147,11 +147,11 @@ def test_a_node_with_the_only_data_is_removed_only_by_force():
 @pytest.mark.parametrize("node_id", ["n1", "n2"], ids=["writer", "mirror"])
 def test_a_scale_in_takes_a_node_only_if_as_many_complete_copies_remain(node_id):
     def explain(cluster, leaving=()):
-        return why_kept(cluster.state, cluster.state.nodes[node_id], leaving)
+        return explain_why_kept(cluster.state, cluster.state.nodes[node_id], leaving)
 
     cluster = make_copied()
     assert explain(cluster) == ""
-    rest = Remainder(cluster.state, {}, cluster.wall_s)
+    rest = ScaleDownSimulation(cluster.state, {}, cluster.wall_s)
     assert rest.try_remove_node(node_id)
     assert not any(rest.try_remove_node(other) for other in cluster.state.nodes if other != node_id)
     assert explain(cluster, ["n3"]) == "no other node can take its replica of volume data"
@@ -163,6 +163,6 @@ def test_a_scale_in_takes_a_node_only_if_as_many_complete_copies_remain(node_id)
 def test_a_scale_in_keeps_a_writer_whose_app_fits_nowhere_else_or_that_is_lost():
     cluster = make_copied(app={"cpu": 4})
     cluster.deploy("big", volumes=(), replicas=2, cpu=4)
-    assert not Remainder(cluster.state, {}, cluster.wall_s).try_remove_node("n1")
+    assert not ScaleDownSimulation(cluster.state, {}, cluster.wall_s).try_remove_node("n1")
     cluster.set_status("n1", NodeStatus.LOST)
-    assert data_on(cluster.state, "n1") == "it has the data of volume data"
+    assert describe_data_at_risk(cluster.state, "n1") == "it has the data of volume data"

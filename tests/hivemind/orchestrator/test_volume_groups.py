@@ -35,8 +35,8 @@ from consensus.store.indexes import rebuild_indexes
 from hivemind.orchestrator import placement, replicas, rescheduling
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed
-from hivemind.orchestrator.volumes.failover import Choice, choose_copy
-from hivemind.orchestrator.volumes.groups import Layout, make_plan
+from hivemind.orchestrator.volumes.failover import PromotionChoice, choose_copy
+from hivemind.orchestrator.volumes.groups import MountLayout, make_plan
 from hivemind.orchestrator.volumes.handovers import list_targets
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus
@@ -417,11 +417,11 @@ def test_the_newest_copy_is_promoted_whatever_the_clock_of_the_writer_said(error
 def test_a_copy_that_lags_more_than_max_loss_waits_for_an_order():
     cluster = make_copied(max_loss_s=30)
     cluster.lose_writer()
-    assert isinstance(cluster.choose(n2=40), Choice)
+    assert isinstance(cluster.choose(n2=40), PromotionChoice)
     assert "above max_loss (30 s)" in cluster.choose(n2=41)
     assert "node n2 does not respond" in cluster.choose()
     cluster.accepted(c.PromoteCopy("data"))
-    assert isinstance(cluster.choose(n2=4000), Choice)
+    assert isinstance(cluster.choose(n2=4000), PromotionChoice)
 
 
 @pytest.mark.parametrize(
@@ -440,7 +440,7 @@ def test_copies_prefer_the_architecture_of_the_writer_and_a_database_even_over_z
     cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=3)))
     cluster.settle()
     cluster.complete()
-    assert list_targets(cluster.state, cluster.group, Layout(cluster.state).make_hosts(["data"])) == ["n3", "n2"]
+    assert list_targets(cluster.state, cluster.group, MountLayout(cluster.state).make_hosts(["data"])) == ["n3", "n2"]
     cluster.accepted(c.BeginHandover("data", "n2", "drain"))
     assert "written on amd64, and node n2 is arm64" in explain_move(cluster.state, cluster.group).message
     cluster.lose_writer()
@@ -467,7 +467,7 @@ def test_a_damaged_copy_takes_over_only_by_an_order_and_without_an_intact_one():
 def test_a_drain_prefers_an_intact_copy():
     cluster = make_copied(copies=3)
     report_damage(cluster, "n2")
-    assert list_targets(cluster.state, cluster.group, Layout(cluster.state).make_hosts(["data"])) == ["n3", "n2"]
+    assert list_targets(cluster.state, cluster.group, MountLayout(cluster.state).make_hosts(["data"])) == ["n3", "n2"]
 
 
 def test_fewer_copies_never_leave_only_the_damaged_one():
@@ -493,7 +493,7 @@ def test_an_app_with_reschedule_after_holds_the_failover_for_that_time():
     cluster.lose_writer()
     assert "reschedule_after" in cluster.choose(n2=12)
     cluster.later_s = 600
-    assert isinstance(cluster.choose(n2=12), Choice)
+    assert isinstance(cluster.choose(n2=12), PromotionChoice)
 
 
 def test_a_fenced_replica_with_keep_lost_fails_over_as_those_of_stateful_sets_must():

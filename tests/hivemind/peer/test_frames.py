@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hivemind.peer.admission import Admission, LogBudget
+from hivemind.peer.admission import ConnectionLimiter, LogBudget
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.frames import FrameDecoder, FrameError, pack_frame
-from hivemind.peer.hello import LocalNode, answer_hello, check_welcome
+from hivemind.peer.hello import LocalNode, check_welcome, respond_to_hello
 from hivemind.peer.messages import (
     Data,
     Hello,
@@ -98,8 +98,8 @@ def test_messages_round_trip_and_newer_fields_are_ignored() -> None:
 
 def test_a_hello_chooses_the_highest_common_version() -> None:
     newer = LocalNode(node_id="b", cluster_id="alpha", min_version=2, max_version=4)
-    assert answer_hello(Hello(1, 3, "a", "alpha", "rpc"), A, newer) == Welcome(3, "b", "alpha")
-    refused = answer_hello(Hello(1, 1, "a", "alpha", "rpc"), A, newer)
+    assert respond_to_hello(Hello(1, 3, "a", "alpha", "rpc"), A, newer) == Welcome(3, "b", "alpha")
+    refused = respond_to_hello(Hello(1, 1, "a", "alpha", "rpc"), A, newer)
     assert refused == Refused("version", "you speak protocol versions 1 to 1, b speaks 2 to 4")
 
 
@@ -113,7 +113,7 @@ def test_a_hello_chooses_the_highest_common_version() -> None:
     ],
 )
 def test_a_hello_must_match_the_certificate(hello: Hello, certificate: CertificateName | None, problem: str) -> None:
-    refused = answer_hello(hello, certificate, US)
+    refused = respond_to_hello(hello, certificate, US)
     assert isinstance(refused, Refused)
     assert refused.code == "untrusted"
     assert problem in refused.message
@@ -132,7 +132,7 @@ def test_the_dialling_side_checks_the_welcome() -> None:
 
 
 def test_admission_limits_strangers_by_address_and_in_total() -> None:
-    admission = Admission(PeerConfig(max_handshakes=3, max_handshakes_per_address=2, max_streams_per_address=1))
+    admission = ConnectionLimiter(PeerConfig(max_handshakes=3, max_handshakes_per_address=2, max_streams_per_address=1))
     assert admission.enter("x") is None
     assert admission.enter("x") is None
     assert admission.enter("x") == "too many handshakes at once from this address"
@@ -145,16 +145,16 @@ def test_admission_limits_strangers_by_address_and_in_total() -> None:
     assert admission.enter("d") == "too many handshakes at once"
     for address in "abc":
         admission.known(address)
-    assert admission.stranger_count == 0
+    assert admission.unauthenticated_count == 0
 
 
 def test_admission_limits_the_streams_of_an_address_but_not_its_calls() -> None:
-    admission = Admission(PeerConfig(max_streams_per_address=1))
+    admission = ConnectionLimiter(PeerConfig(max_streams_per_address=1))
     with admission.stream("x"):
-        assert not admission.takes_stream("x")
-        assert admission.takes_stream("y")
+        assert not admission.accepts_stream("x")
+        assert admission.accepts_stream("y")
         assert admission.enter("x") is None
-    assert admission.takes_stream("x")
+    assert admission.accepts_stream("x")
 
 
 def test_log_lines_are_limited() -> None:

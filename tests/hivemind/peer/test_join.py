@@ -27,10 +27,10 @@ from hivemind.peer import (
     request_join,
 )
 from hivemind.peer.ca import ClusterCA, load_certificate, make_csr, make_key
-from hivemind.peer.join import meet, request_vouch
+from hivemind.peer.join import identify_peer, request_secret_proof
 from hivemind.peer.names import certificate_name
 from hivemind.peer.token import JoinToken, make_token, secret_hash, secret_matches
-from hivemind.peer.vouch import Vouch, join_secret_of, vouching
+from hivemind.peer.vouch import Vouch, derive_join_secret, respond_to_challenge
 
 SECRET = bytes(range(20))
 DAY_S = 86_400
@@ -134,7 +134,7 @@ async def test_a_node_without_a_certificate_can_only_join(cluster: Any) -> None:
 
 async def test_a_node_can_be_identified_without_a_token(cluster: Any, logs: Any) -> None:
     channel, door = await start(cluster)
-    met = await meet(channel.address, node_id="curious")
+    met = await identify_peer(channel.address, node_id="curious")
     assert (met.node_id, met.cluster_id) == ("seed", "alpha")
     assert certificate_name(met.certificate).node_id == "seed"
     assert not door.requests
@@ -188,33 +188,33 @@ async def test_a_wrong_clock_is_named_as_the_reason_for_an_expired_certificate(
 @pytest.mark.slow
 async def test_a_shared_secret_names_the_cluster_without_a_token(cluster: Any) -> None:
     channel, _ = await start(cluster)
-    secret = join_secret_of("a shared secret of 32 characters")
+    secret = derive_join_secret("a shared secret of 32 characters")
     token = JoinToken(cluster.ca.fingerprint, secret)
 
     async def vouch(_: str, request: Any) -> Any:
-        return vouching(request, Vouch(member=True), token)
+        return respond_to_challenge(request, Vouch(member=True), token)
 
     channel.serve_vouch(vouch)
-    assert await request_vouch(channel.address, secret, node_id="new") == (Vouch(member=True), token)
-    other = join_secret_of("another secret with 32 characters")
-    assert await request_vouch(channel.address, other, node_id="new") == (Vouch(member=True), None)
+    assert await request_secret_proof(channel.address, secret, node_id="new") == (Vouch(member=True), token)
+    other = derive_join_secret("another secret with 32 characters")
+    assert await request_secret_proof(channel.address, other, node_id="new") == (Vouch(member=True), None)
 
 
 @pytest.mark.slow
 async def test_the_relayed_proof_of_another_node_is_refused(cluster: Any) -> None:
     """A node in the middle may relay the members' CA and proof, but has no certificate of that CA."""
     channel, _ = await start(cluster)
-    secret = join_secret_of("a shared secret of 32 characters")
+    secret = derive_join_secret("a shared secret of 32 characters")
     members = ClusterCA.make("theirs", now_s=time.time())
 
     async def relay(_: str, request: Any) -> Any:
-        return vouching(request, Vouch(member=True), JoinToken(members.fingerprint, secret))
+        return respond_to_challenge(request, Vouch(member=True), JoinToken(members.fingerprint, secret))
 
     channel.serve_vouch(relay)
-    assert await request_vouch(channel.address, secret, node_id="new") == (Vouch(member=True), None)
+    assert await request_secret_proof(channel.address, secret, node_id="new") == (Vouch(member=True), None)
     identity = msgspec.structs.replace(
         cluster.identity("seed"), ca_pems=(cluster.ca.certificate_pem, members.certificate_pem)
     )
     channel.use(identity)
     with pytest.raises(PeerUntrusted, match="not issued by this cluster's CA"):
-        await request_vouch(channel.address, secret, node_id="new")
+        await request_secret_proof(channel.address, secret, node_id="new")

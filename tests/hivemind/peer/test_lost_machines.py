@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from hivemind.peer import lost_machines
-from hivemind.peer.lost_machines import LostMachines
+from hivemind.peer.lost_machines import DeadPeerDetector
 
 
 async def _fill(stream: trio.SocketStream) -> None:
@@ -23,9 +23,9 @@ async def test_a_stream_to_a_lost_machine_ends_and_one_to_a_slow_reader_goes_on(
     address = listener.socket.getsockname()
     paused, lost = [await trio.open_tcp_stream(*address) for _ in range(2)]
     others = [await listener.accept() for _ in range(2)]
-    real = lost_machines.unanswered
-    monkeypatch.setattr(lost_machines, "unanswered", lambda stream: 7 if stream is lost else real(stream))
-    machines = LostMachines(look_s=0.01)
+    real = lost_machines.count_unacknowledged
+    monkeypatch.setattr(lost_machines, "count_unacknowledged", lambda stream: 7 if stream is lost else real(stream))
+    machines = DeadPeerDetector(look_s=0.01)
     async with trio.open_nursery() as nursery:
         with machines.watched(paused), machines.watched(lost):
             nursery.start_soon(machines.run)

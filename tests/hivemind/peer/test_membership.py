@@ -9,15 +9,15 @@ import pytest
 
 from hivemind.lifecycle.seeds import NotAMember, check_membership
 from hivemind.peer.ca import ClusterCA
-from hivemind.peer.join import Met
+from hivemind.peer.join import UnverifiedPeer
 from hivemind.peer.token import make_token
 
 HERE, SECRET = Path("/data"), bytes(20)
 
 
-def met(authority: Any, *others: tuple[str, str]) -> dict[str, Met]:
+def met(authority: Any, *others: tuple[str, str]) -> dict[str, UnverifiedPeer]:
     certificate = authority.identity("any").certificate
-    found = [Met(*other, certificate, (f"10.0.0.{number}", 7946)) for number, other in enumerate(others, 1)]
+    found = [UnverifiedPeer(*other, certificate, (f"10.0.0.{number}", 7946)) for number, other in enumerate(others, 1)]
     return {f"{each.address[0]}:7946": each for each in found}
 
 

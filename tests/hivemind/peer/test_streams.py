@@ -160,7 +160,7 @@ async def test_a_handler_that_does_not_read_notices_that_its_client_has_left(
     cluster: Any, target: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for module in ("connection", "stream"):
-        monkeypatch.setattr(f"hivemind.peer.{module}.LEFT_LOOK_S", 0.01)
+        monkeypatch.setattr(f"hivemind.peer.{module}.HANGUP_POLL_S", 0.01)
     noticed = trio.Event()
 
     async def busy(peer: str, request: Any, stream: PeerStream) -> None:

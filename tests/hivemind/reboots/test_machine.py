@@ -20,7 +20,7 @@ class OwnNode(dict):
 def serve(cluster, command=()):
     """Return the handlers by service. The part that runs the command is not started."""
     handlers = OwnNode()
-    machine.Machine(cluster.fsm, handlers, daemon="d", command=command, safe_mode=False)
+    machine.MachineRebooter(cluster.fsm, handlers, daemon="d", command=command, safe_mode=False)
     return handlers
 
 
@@ -33,7 +33,7 @@ async def test_only_the_main_process_of_the_service_may_reboot(tmp_path, monkeyp
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     status = await serve(Cluster())[machine.MACHINE_STATUS](None)
     assert (status.problem == "") == (is_service and is_main)
-    assert status.boot == machine.read_boot() != ""
+    assert status.boot == machine.read_boot_id() != ""
 
 
 async def test_an_order_holds_only_for_its_run_its_stage_and_its_boot(monkeypatch):
@@ -41,7 +41,7 @@ async def test_an_order_holds_only_for_its_run_its_stage_and_its_boot(monkeypatc
     handlers, run_id = serve(cluster, ["true"]), find_reboot(cluster.state).id
 
     async def is_accepted(boot, run_id):
-        monkeypatch.setattr(machine, "read_boot", lambda: boot)
+        monkeypatch.setattr(machine, "read_boot_id", lambda: boot)
         try:
             await handlers[machine.REBOOT](run_id)
         except GatewayError:

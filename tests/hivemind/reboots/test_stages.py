@@ -12,8 +12,8 @@ from consensus.outcomes import Refusal
 from consensus.queries.reboots import find_reboot
 from hivemind.reboots import gaps
 from hivemind.reboots.machine import MachineStatus
-from hivemind.reboots.stages import Observation, SendOrder, decide
-from hivemind.reboots.survey import survey_addresses
+from hivemind.reboots.stages import Observation, SendRebootRequest, decide
+from hivemind.reboots.survey import fetch_address_holders
 from runtime.addresses.services import AddressStatus
 from runtime.container_access import NodeUnreachable
 from tests.consensus.apply import overlaps
@@ -45,7 +45,7 @@ def begin(cluster, *, accept_gap=False):
 
 
 def list_gaps(state, node_id, voters, up):
-    return gaps.list_gaps(state, node_id, voters, up, {})
+    return gaps.list_downtime(state, node_id, voters, up, {})
 
 
 def test_the_quorum_is_a_gap_exactly_if_the_other_voters_that_are_up_are_no_majority():
@@ -84,7 +84,7 @@ def place_address(*, held, fit):
 
 def test_an_address_that_no_other_node_can_take_is_a_gap():
     cluster, alone = Cluster(), place_address(held="n1", fit="n1")
-    assert [bool(gaps.list_gaps(cluster.state, each, ALL, ALL, alone)) for each in ALL] == [True, False, False]
+    assert [bool(gaps.list_downtime(cluster.state, each, ALL, ALL, alone)) for each in ALL] == [True, False, False]
     begin(cluster, accept_gap=True)
     assert ADDRESS in look(cluster, addresses=place_address(held="n1", fit="n2")).message
     advance(cluster, addresses=place_address(held="n1", fit=""))
@@ -110,7 +110,7 @@ async def test_a_silent_node_may_hold_an_address_and_one_with_a_problem_cannot_t
 
     cluster = Cluster()
     cluster.accepted(c.CreateAddress(FloatingAddress(address=ADDRESS, created_at_s=1.0)))
-    assert await survey_addresses(Nodes(), cluster.state) == place_address(held="n1", fit="n3")
+    assert await fetch_address_holders(Nodes(), cluster.state) == place_address(held="n1", fit="n3")
 
 
 @pytest.mark.parametrize("accept_gap", [False, True])
@@ -121,7 +121,7 @@ def test_a_machine_reboots_after_its_volume_has_moved_and_the_next_after_the_cop
     cluster.hand_over()
     assert look(cluster, leader_id="n1").message == "the node is still the leader"
     advance(cluster)
-    assert look(cluster) == SendOrder()
+    assert look(cluster) == SendRebootRequest()
     assert isinstance(look(cluster, ordered_by=find_reboot(cluster.state).id), c.DelayReboot)
     assert look(cluster, machine=None).message == "the machine is not back"
     advance(cluster, boot="second")

@@ -22,7 +22,7 @@ from consensus.raft.journal import Journal
 from consensus.raft.record import REGULAR
 from consensus.raft.storage import create_storage, open_storage
 from consensus.replica import snapshot
-from consensus.replica.dropping import DROPPABLE, remove_row
+from consensus.replica.dropping import DROPPABLE_TABLES, remove_row
 from consensus.replica.state_machine import StateMachine
 from hivemind.cli.commands.admin.admin import admin
 from hivemind.recovery import backup_file
@@ -51,9 +51,9 @@ LOG = [*HEALTHY, *POISONED, *deployed(4, "between"), *POISONED, *deployed(5, "af
 @pytest.fixture(autouse=True)
 def failing(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setitem(apply._APPLY, c.DeployApp, deploy_or_raise)
-    apply.apply_function.cache_clear()
+    apply.get_handler.cache_clear()
     yield
-    apply.apply_function.cache_clear()
+    apply.get_handler.cache_clear()
 
 
 def make_node(data_dir: Path, entries: list[bytes], committed: int = 0) -> Path:
@@ -213,7 +213,7 @@ def test_the_copy_undoes_a_repair(tmp_path: Path) -> None:
     assert [entry.index for entry in replay_entries(*raft_files.read(node / "raft")).failed] == [4, 6]
 
 
-@pytest.mark.parametrize("table", DROPPABLE)
+@pytest.mark.parametrize("table", DROPPABLE_TABLES)
 def test_each_droppable_row_leaves_a_whole_state_with_all_volumes(table: str) -> None:
     image = stored.read_backup(stored.NEWEST)
     assert getattr(image.state, table)

@@ -19,7 +19,7 @@ from consensus.model.backup import BackupResult
 from consensus.model.cluster import Cluster
 from consensus.model.node import Taint
 from consensus.raft.snapshot import SnapshotHeader, write_snapshot
-from consensus.replica.restoring import RENEWED, restore_image
+from consensus.replica.restoring import NEW_CLUSTER_FIELDS, restore_image
 from consensus.replica.snapshot import KEYED_TABLES
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
@@ -27,7 +27,7 @@ from hivemind.cli.main import cli
 from hivemind.peer.identity import Identity
 from hivemind.recovery.lacks import list_lost_with_nodes
 from hivemind.recovery.offline import replay
-from hivemind.recovery.restoring import Restoration, restore
+from hivemind.recovery.restoring import RestoreSummary, restore
 from tests import stored
 from tests.consensus.making import CLUSTER, Feed
 
@@ -86,14 +86,16 @@ CHANGED = {
 }
 
 
-def restore_stored(folder: Path, *, with_key: bool = True, release: Path = stored.NEWEST) -> tuple[Restoration, State]:
+def restore_stored(
+    folder: Path, *, with_key: bool = True, release: Path = stored.NEWEST
+) -> tuple[RestoreSummary, State]:
     keys = stored.unpack_data_dir(release, folder / "old") if with_key else None
     done = restore(release / "backup", folder / "new", node_id="new-1", key_from=keys)
     return done, replay(folder / "new/raft").state
 
 
 def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
-    decided = sorted((*OF_THE_BACKUP, *RENEWED))
+    decided = sorted((*OF_THE_BACKUP, *NEW_CLUSTER_FIELDS))
     assert decided == sorted(Cluster.__struct_fields__), (
         "add a new field to RENEWED in consensus/replica/restoring.py, or here"
     )
@@ -104,7 +106,7 @@ def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
     assert (after.network.encryption, after.network.service_range) == ("wireguard", "10.98.0.0/16")
     assert after.network.ranges == ("10.99.0.0/16", "10.97.0.0/16")
     for field in fields(Cluster):
-        if field.name in RENEWED and field.required:
+        if field.name in NEW_CLUSTER_FIELDS and field.required:
             assert getattr(after, field.name) != getattr(before, field.name), field.name
 
 

@@ -115,7 +115,7 @@ def test_unrelated_clusters_may_share_a_repository():
 
 
 def test_the_exceptions_name_tables():
-    assert declared.OBSERVED | declared.DECLARED_FIELDS.keys() <= TABLES.keys()
+    assert declared.OBSERVED_TABLES | declared.DECLARED_FIELDS.keys() <= TABLES.keys()
 
 
 @pytest.mark.parametrize("name", portable_settings.PORTABLE)

@@ -7,7 +7,7 @@ from consensus import commands
 from consensus.model.backup import DirectoryTarget
 from consensus.model.recovery_point import RepositoryAccess
 from hivemind.credentials.sealing import MemberKeys
-from hivemind.recovery.lost_images import LostImages
+from hivemind.recovery.lost_images import LostImageReloader
 from hivemind.recovery.state_backups import StateBackups
 from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.volumes.backups.store import StoreError
@@ -41,7 +41,7 @@ async def test_images_are_kept_while_a_point_or_the_cluster_has_them_and_lost_on
 
     await world.join("n2")
     await propose(commands.RemoveNode("n1", force=True))
-    nursery.start_soon(LostImages("n2", world.fsm, world.proposer, lambda: repository, second.content).lead, 1)
+    nursery.start_soon(LostImageReloader("n2", world.fsm, world.proposer, lambda: repository, second.content).lead, 1)
     with trio.fail_after(30):
         await world.fsm.watch.wait_until(lambda: world.holders("current:1") == ["n2"])
     assert second.blobs == blobs["current"]

@@ -28,9 +28,9 @@ def program(digest: str, *, at_s: float | None = None, **fields: Any) -> Install
     )
 
 
-def survey(status: NodeStatus = NodeStatus.READY, **installations: Installation | None) -> plan.Survey:
+def survey(status: NodeStatus = NodeStatus.READY, **installations: Installation | None) -> plan.ClusterInventory:
     nodes = {name: Node(id=name, facts=FACTS, status=status, status_since_s=0, joined_at_s=0) for name in installations}
-    return plan.Survey(
+    return plan.ClusterInventory(
         state=State(cluster=CLUSTER, nodes=Map(nodes)),
         leader="a",
         voters=("a", "b", "c"),
@@ -75,7 +75,7 @@ def test_programs_without_an_order_are_refused() -> None:
 
 @pytest.mark.parametrize("status", NodeStatus)
 def test_only_ready_nodes_and_former_ones_allow_a_restart(status: NodeStatus) -> None:
-    absences = list(plan.list_absences(survey(status, a=program("old"))))
+    absences = list(plan.list_restart_blockers(survey(status, a=program("old"))))
     assert bool(absences) == (status not in (NodeStatus.READY, NodeStatus.LEFT))
 
 
@@ -84,11 +84,14 @@ def test_no_daemon_restarts_during_a_reboot(status, absences: list[str]) -> None
     step = RebootStep(node_id="a", since_s=0)
     run = RebootRun(id="1", node_ids=("a",), timeout_s=1, step=step, status=status, started_at_s=0)
     found = survey(a=program("old"))
-    assert list(plan.list_absences(replace(found, state=replace(found.state, reboots=Map({"1": run}))))) == absences
+    assert (
+        list(plan.list_restart_blockers(replace(found, state=replace(found.state, reboots=Map({"1": run})))))
+        == absences
+    )
 
 
 def test_nodes_without_a_vote_are_first_and_the_leader_is_last() -> None:
-    assert plan.order_turns("abcd", survey()) == ["d", "b", "c", "a"]
+    assert plan.order_nodes_for_upgrade("abcd", survey()) == ["d", "b", "c", "a"]
 
 
 @pytest.mark.parametrize("method", Method)

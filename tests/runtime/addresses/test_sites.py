@@ -11,7 +11,7 @@ from consensus.model.address import FloatingAddress
 from consensus.model.node import Node, NodeFacts
 from runtime.addresses import vrrp
 from runtime.addresses.kernel import OwnAddress
-from runtime.addresses.sites import MOST_FORMER_PEERS, Site, add_former_peers, find_site, list_peers
+from runtime.addresses.sites import MAX_FORMER_PEERS, Site, add_former_peers, find_site, list_peers
 from runtime.addresses.vrrp import Weight
 
 OWN = [
@@ -69,7 +69,7 @@ def test_the_latest_former_peers_on_the_same_link_stay():
     for number in range(100, 140):
         before = vrrp.Instance(address="10.1.0.50", router_id=1, interface="eth0", source=site.source, peers=peers)
         peers = add_former_peers((f"10.1.0.{number}",), site, before)
-    assert peers == tuple(f"10.1.0.{139 - age}" for age in range(1 + MOST_FORMER_PEERS))
+    assert peers == tuple(f"10.1.0.{139 - age}" for age in range(1 + MAX_FORMER_PEERS))
     assert add_former_peers(before.peers[:1], site, before) == before.peers
     assert add_former_peers((), Site("eth1", "10.2.0.7"), before) == ()
 

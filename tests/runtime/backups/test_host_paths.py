@@ -12,7 +12,7 @@ import pytest
 
 from consensus.model.backup_selection import make_filter
 from consensus.store.state import State
-from runtime.backups.host_paths.access import HostPathAccess, Place
+from runtime.backups.host_paths.access import HostPathAccess, ResolvedHostPath
 from runtime.backups.host_paths.exchange import open_work
 from runtime.backups.restore.excluded_files import keep_excluded
 from runtime.volumes.results import VolumeError
@@ -75,16 +75,19 @@ async def test_other_paths_are_refused(tmp_path, name, message):
 
 def test_a_download_is_out_of_the_reach_of_others(tmp_path):
     path = write(tmp_path / "media", OLD)
-    with open_work(Place(tmp_path, str(path), {"own": str(path)}), is_file=False) as work:
+    with open_work(ResolvedHostPath(tmp_path, str(path), {"own": str(path)}), is_file=False) as work:
         work.require_private()
     with (
-        open_work(Place(tmp_path, str(path), {"/srv": str(tmp_path)}), is_file=False) as work,
+        open_work(ResolvedHostPath(tmp_path, str(path), {"/srv": str(tmp_path)}), is_file=False) as work,
         pytest.raises(VolumeError, match="mounts /srv"),
     ):
         work.require_private()
     (tmp_path / ".hivemind-restore-media").mkdir()
     (tmp_path / ".hivemind-restore-media").chmod(0o777)
-    with pytest.raises(VolumeError, match="other users"), open_work(Place(tmp_path, str(path), {}), is_file=False):
+    with (
+        pytest.raises(VolumeError, match="other users"),
+        open_work(ResolvedHostPath(tmp_path, str(path), {}), is_file=False),
+    ):
         pass
 
 
@@ -105,7 +108,7 @@ def test_an_interrupted_exchange_is_resumed_or_undone(tmp_path, monkeypatch, err
                 raise error
             rename(*names)
 
-        with open_work(Place(path.parent, str(path), {}), is_file=False) as work:
+        with open_work(ResolvedHostPath(path.parent, str(path), {}), is_file=False) as work:
             write(work.path / "new-1", NEW).chmod(0o710)
             with monkeypatch.context() as patch:
                 patch.setattr(os, "rename", interrupt)
@@ -128,14 +131,14 @@ def test_a_mount_point_keeps_its_work_directory_inside(tmp_path, monkeypatch):
     path = write(tmp_path / "media", OLD)
     monkeypatch.setattr("runtime.backups.host_paths.exchange._list_mount_points", lambda: mounts)
     mounts = ["/", str(path)]
-    with open_work(Place(tmp_path, str(path), {}), is_file=False) as work:
+    with open_work(ResolvedHostPath(tmp_path, str(path), {}), is_file=False) as work:
         write(work.path / "new-1", NEW)
         work.exchange("new-1", "before-1", make_filter(["c"]))
     assert (read(path), read(path / ".hivemind-restore/before-1")) == (NEW | {"b/c": "old"}, OLD)
     mounts.append(f"{path}/e")
     with (
         pytest.raises(VolumeError, match="e is a mount point"),
-        open_work(Place(tmp_path, str(path), {}), is_file=False),
+        open_work(ResolvedHostPath(tmp_path, str(path), {}), is_file=False),
     ):
         pass
 

@@ -17,7 +17,7 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.sealed_store import SealedStore
-from runtime.registry.digests import digest_of
+from runtime.registry.digests import compute_digest
 from tests.support.repositories import back_up, make_repository
 
 pytestmark = pytest.mark.slow
@@ -74,7 +74,7 @@ async def test_an_interrupted_upload_resumes(repository, tmp_path, uploads):
     for name in (uploads[1], uploads[-1]):
         (list_objects(tmp_path)[0].parent / name).unlink()
     missing, uploads[:] = [uploads[1], uploads[-1]], []
-    assert await (await BlobFolder.open(repository)).measure(digest_of(LAYER)) is None
+    assert await (await BlobFolder.open(repository)).measure(compute_digest(LAYER)) is None
     assert await read(repository, await write(repository, LAYER)) == LAYER
     assert uploads == missing
 
@@ -97,9 +97,9 @@ async def test_the_next_backup_replaces_any_damaged_objects_without_deleting(rep
 async def test_a_reader_continues_from_another_incarnation_or_the_old_format(repository, tmp_path):
     former = Repository(repository.location, repository.key, "former")
     former.writes_restic = False
-    await (await BlobFolder.open(former)).write_known(stream(LAYER), digest_of(LAYER), len(LAYER))
+    await (await BlobFolder.open(former)).write_known(stream(LAYER), compute_digest(LAYER), len(LAYER))
     digest = await write(repository, LAYER)
-    next(tmp_path.glob(f"repository/**/*{digest_of(LAYER[2 * PART : 3 * PART])[7:]}")).write_bytes(b"damaged")
+    next(tmp_path.glob(f"repository/**/*{compute_digest(LAYER[2 * PART : 3 * PART])[7:]}")).write_bytes(b"damaged")
     assert await read(repository, digest) == LAYER
 
 
@@ -117,7 +117,7 @@ async def test_the_previous_release_rejects_a_point_with_stored_images(repositor
     class ReleasedPoint(msgspec.Struct):
         images: tuple[str, ...] = ()
 
-    point = await back_up(repository, "shop", {}, images=(SavedImage(name="web:1", blobs=(digest_of(b""),)),))
+    point = await back_up(repository, "shop", {}, images=(SavedImage(name="web:1", blobs=(compute_digest(b""),)),))
     with pytest.raises(msgspec.ValidationError):
         msgspec.json.decode(msgspec.json.encode(point), type=ReleasedPoint)
 
@@ -140,12 +140,12 @@ def compress_in_frames(data):
 async def test_an_archive_gives_the_same_blobs_however_its_layers_are_compressed(repository, compress):
     base, empty = pack({"{odd": LAYER}), bytes(1024)
     layers = [base, empty, empty]
-    config = json.dumps({"rootfs": {"diff_ids": list(map(digest_of, layers))}}).encode()
+    config = json.dumps({"rootfs": {"diff_ids": list(map(compute_digest, layers))}}).encode()
     files = {"a": compress(empty), "b": config, "VERSION": b"1.0", "c": compress(base)}
     files["manifest.json"] = b'[{"Config": "b", "Layers": ["c", "a", "a"]}]'
     folder = await BlobFolder.open(repository)
     found = await store_archive(folder, stream(pack(files)))
-    assert found == [(digest_of(each), len(each)) for each in (config, *layers)]
+    assert found == [(compute_digest(each), len(each)) for each in (config, *layers)]
 
     image = SavedImage(name="web", blobs=tuple(each for each, _ in found), sizes=tuple(each for _, each in found))
     archive = b"".join([piece async for piece in build_archive(ImageBlobs(repository), image)])

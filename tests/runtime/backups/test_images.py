@@ -4,7 +4,7 @@ import pytest
 
 from runtime.backups.images import load_images, prune_images, store_images
 from runtime.backups.repository.image_blobs import ImageBlobs
-from runtime.registry.digests import digest_of
+from runtime.registry.digests import compute_digest
 from runtime.volumes.backups.store import StoreError
 from tests.runtime.registry.registries import Registries
 from tests.support.repositories import make_repository
@@ -40,17 +40,17 @@ async def test_blobs_are_stored_once_and_loaded_after_a_prune(world, tmp_path):
 
 async def test_a_blob_that_is_damaged_on_its_node_is_not_stored_and_stops_no_other_image(world):
     repository, source, _, (web, api) = world
-    source.content.blobs.path(digest_of(b"web")).write_bytes(b"wob")
+    source.content.blobs.path(compute_digest(b"web")).write_bytes(b"wob")
     with pytest.raises(StoreError, match="damaged"):
         await store_images(repository, source.content, [web, api])
-    assert await ImageBlobs(repository).list_digests() == {*web.blobs, *api.blobs} - {digest_of(b"web")}
+    assert await ImageBlobs(repository).list_digests() == {*web.blobs, *api.blobs} - {compute_digest(b"web")}
 
 
 async def test_a_blob_that_is_damaged_in_the_repository_is_not_loaded(world, tmp_path):
     repository, source, target, (web, _) = world
     await store_images(repository, source.content, [web])
-    (file,) = tmp_path.glob(f"repository/**/*{digest_of(b'web')[-20:]}")
+    (file,) = tmp_path.glob(f"repository/**/*{compute_digest(b'web')[-20:]}")
     file.write_bytes(file.read_bytes()[:-1])
     with pytest.raises(StoreError, match="damaged"):
         await load_images(repository, target.content, [web])
-    assert digest_of(b"web") not in target.blobs
+    assert compute_digest(b"web") not in target.blobs

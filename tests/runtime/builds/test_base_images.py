@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from runtime.builds.base_images import base_images, find_base_platforms, find_obstacle
+from runtime.builds.base_images import base_images, explain_forbidden_dockerfile, find_base_platforms
 
 
 @pytest.mark.parametrize(
@@ -64,8 +64,10 @@ def test_other_angle_brackets_begin_no_heredoc(line):
     ],
 )
 def test_members_get_no_frontend_and_no_download_from_the_node(dockerfile: str, word: str) -> None:
-    assert word in find_obstacle(dockerfile, {})
-    assert not find_obstacle("# syntax=docker/dockerfile:1\nFROM a\nADD app-$V.tar /x\nRUN wget http://a.test", {})
+    assert word in explain_forbidden_dockerfile(dockerfile, {})
+    assert not explain_forbidden_dockerfile(
+        "# syntax=docker/dockerfile:1\nFROM a\nADD app-$V.tar /x\nRUN wget http://a.test", {}
+    )
 
 
 def test_bases_for_other_platforms_than_the_builds():

@@ -62,7 +62,7 @@ class Upload(AsyncIterator[bytes]):
 
 @pytest.fixture
 def connect(nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
-    monkeypatch.setattr(gateway, "place", lambda *arguments, **options: "far")
+    monkeypatch.setattr(gateway, "choose_build_node", lambda *arguments, **options: "far")
 
     def connect(level: int) -> tuple[BuildGateway, Any]:
         net, builder, state = PeerNet(nursery), Builder(), SimpleNamespace(feature_level=level)

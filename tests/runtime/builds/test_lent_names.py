@@ -19,7 +19,7 @@ from runtime.engine.image_build import BuildRequest
 from runtime.engine.registry_login import NoLogins
 from runtime.node.conditions import NodeConditions
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, PullSource
-from runtime.tasks.lent_names import LentNames
+from runtime.tasks.lent_names import TemporaryImageTags
 from tests.runtime.builds.test_node import _KEEPER, _LIMITS, _context, _make_content
 from tests.support.images import BUSYBOX_IMAGE
 
@@ -67,7 +67,9 @@ async def test_others_keep_their_image_while_a_build_has_its_name(docker_host, t
 
     async with Docker(docker_host) as docker:
         engine = DockerEngine(docker)
-        pulls = ImagePulls(engine, source=source, parallel_pulls=1, lent_names=LentNames(engine.builds, tmp_path))
+        pulls = ImagePulls(
+            engine, source=source, parallel_pulls=1, lent_names=TemporaryImageTags(engine.builds, tmp_path)
+        )
         await engine.builds.tag(BUSYBOX_IMAGE, [plain])
         usual = await engine.builds.image_id(plain)
         labelled = _context(f"FROM {BUSYBOX_IMAGE}\nLABEL of={held}\n")
@@ -82,7 +84,7 @@ async def test_others_keep_their_image_while_a_build_has_its_name(docker_host, t
                 with pytest.raises(EngineBusy, match="a build on this node"):
                     await pulls.ensure(ImageRequest(fresh, "blog"), print)
                 # A new daemon finds the engine and the folder as a killed one leaves them.
-                restarted = ImagePulls(engine, parallel_pulls=1, lent_names=LentNames(engine.builds, tmp_path))
+                restarted = ImagePulls(engine, parallel_pulls=1, lent_names=TemporaryImageTags(engine.builds, tmp_path))
                 seen.append((await restarted.ensure(ImageRequest(plain, "blog", "never"), print)).image_id)
                 with pytest.raises(ImageNotFound):
                     await restarted.ensure(ImageRequest(fresh, "blog", "never"), print)
@@ -113,7 +115,7 @@ async def test_others_keep_their_image_while_a_build_has_its_name(docker_host, t
 
 async def test_a_name_is_lent_only_after_the_calls_that_use_it():
     """A container's creation has decided on the plain name, and reaches the engine after the build has begun."""
-    names, lent, done = LentNames(Names(USUAL)), trio.Event(), trio.Event()
+    names, lent, done = TemporaryImageTags(Names(USUAL)), trio.Event(), trio.Event()
 
     async def build():
         async with names.lend({"web:latest": PRIVATE}):
@@ -156,11 +158,11 @@ async def test_a_daemon_may_be_killed_at_any_point_of_a_build(tmp_path):
 
     engine, folder = Names(USUAL, keep_remains), tmp_path / "daemon"
     folder.mkdir()
-    async with LentNames(engine, folder).lend(LOANS):
+    async with TemporaryImageTags(engine, folder).lend(LOANS):
         assert LOANS.items() <= engine.ids.items()
     assert len(remains) == 3 * 8
     for asks, left, data_dir in remains:
-        names = LentNames(left, data_dir)
+        names = TemporaryImageTags(left, data_dir)
         if asks == "container":
             await assert_usual_images(left, names)
         elif asks == "build":
@@ -179,7 +181,7 @@ async def test_names_stay_guarded_if_the_engine_fails_at_the_end_of_a_build(tmp_
         raise EngineUnavailable("connection refused")
 
     engine = Names(USUAL)
-    names = LentNames(engine, tmp_path)
+    names = TemporaryImageTags(engine, tmp_path)
     with pytest.raises(EngineUnavailable):
         async with names.lend(LOANS):
             engine.changed = fail
@@ -189,7 +191,7 @@ async def test_names_stay_guarded_if_the_engine_fails_at_the_end_of_a_build(tmp_
 
 async def test_a_name_that_a_person_has_given_anew_stays(tmp_path):
     engine = Names(USUAL)
-    async with LentNames(engine, tmp_path).lend(LOANS):
+    async with TemporaryImageTags(engine, tmp_path).lend(LOANS):
         engine.ids["fresh:1"] = USUAL["web:latest"]
     assert engine.ids["fresh:1"] == USUAL["web:latest"]
 
@@ -197,6 +199,6 @@ async def test_a_name_that_a_person_has_given_anew_stays(tmp_path):
 async def test_no_name_is_lent_without_its_record(tmp_path):
     engine = Names(USUAL)
     with pytest.raises(EngineError, match="cannot be recorded"):
-        async with LentNames(engine, tmp_path / "missing").lend(LOANS):
+        async with TemporaryImageTags(engine, tmp_path / "missing").lend(LOANS):
             pass
     assert engine.ids == Names(USUAL).ids

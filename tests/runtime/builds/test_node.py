@@ -23,13 +23,13 @@ from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.engine.registry_login import NoLogins
 from runtime.node.conditions import NodeConditions
 from runtime.registry.blobs import Blobs
-from runtime.tasks.lent_names import LentNames
+from runtime.tasks.lent_names import TemporaryImageTags
 from tests.support.images import BUSYBOX_IMAGE
 
 pytestmark = pytest.mark.docker
 
 _KEEPER: Any = SimpleNamespace(must_ask=lambda *_: False)
-_PULLS: Any = SimpleNamespace(lent_names=LentNames())
+_PULLS: Any = SimpleNamespace(lent_names=TemporaryImageTags())
 _LIMITS = StepLimits(cpu_cores=0.5, memory_bytes=64 * 1024**2)
 
 

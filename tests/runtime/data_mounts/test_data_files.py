@@ -12,8 +12,8 @@ import pytest
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.mounts import DataDirectory, DataMount, ScratchMount
 from runtime.data_mounts import files
-from runtime.data_mounts.memory_folder import MemoryFolder, mount_point
-from runtime.data_mounts.plan import DataVersion, data_plan, inside
+from runtime.data_mounts.memory_folder import MemoryFolder, find_mount_point
+from runtime.data_mounts.plan import DataVersion, data_plan, path_on_node
 
 ROOT = os.geteuid() == 0
 SETTINGS = ContainerSettings(
@@ -52,7 +52,7 @@ def test_a_plan_mounts_two_folders_whole_and_other_files_singly() -> None:
 def test_a_file_gets_its_owner(tmp_path: Path) -> None:
     folder = tmp_path / "_main"
     files.write(folder, data_plan(SETTINGS, folder), lambda version: b"value")
-    assert inside(folder, "/run/secrets/password").stat().st_uid == 999
+    assert path_on_node(folder, "/run/secrets/password").stat().st_uid == 999
 
 
 def test_files_are_written_replaced_and_removed(tmp_path: Path) -> None:
@@ -61,7 +61,7 @@ def test_files_are_written_replaced_and_removed(tmp_path: Path) -> None:
     tmp_path.joinpath("task").mkdir()
     assert len(files.write(folder, plan, lambda version: f"{version} one".encode())) == 5
     assert files.write(folder, plan, lambda version: f"{version} one".encode()) == []
-    password, nginx = inside(folder, "/run/secrets/password"), inside(folder, "/etc/nginx/nginx.conf")
+    password, nginx = path_on_node(folder, "/run/secrets/password"), path_on_node(folder, "/etc/nginx/nginx.conf")
     assert password.stat().st_mode & 0o777 == 0o400
     assert password.stat().st_uid == (999 if ROOT else os.geteuid())
     assert (folder / files.VARIABLES).stat().st_mode & 0o777 == 0o600
@@ -88,7 +88,7 @@ def test_the_reader_cannot_replace_files() -> None:
         folder = Path(place) / "task" / "_main"
         files.write(folder, data_plan(SETTINGS, folder), lambda _: b"text", reader=999)
         other = {"user": 998, "group": 998, "extra_groups": [], "capture_output": True}
-        read = ["cat", str(inside(folder, "/motd"))]
+        read = ["cat", str(path_on_node(folder, "/motd"))]
         assert subprocess.run(read, **{**other, "user": 999}).stdout == b"text"
         assert subprocess.run(read, **other).stdout == b""
         assert subprocess.run(["mv", str(folder / "files"), str(folder / "gone")], **{**other, "user": 999}).returncode
@@ -105,7 +105,7 @@ def test_a_variable_must_be_text(tmp_path: Path) -> None:
 def test_the_folder_is_in_memory_and_leaves_nothing(memory_folder: MemoryFolder) -> None:
     path = memory_folder.open()
     assert memory_folder.open() == path
-    where = mount_point(path.stat().st_dev, Path("/proc/self/mountinfo").read_text())
+    where = find_mount_point(path.stat().st_dev, Path("/proc/self/mountinfo").read_text())
     assert where is not None
     assert where.file_system == "tmpfs"
     (path / "task").mkdir()
@@ -132,12 +132,12 @@ def test_mountinfo_tells_the_file_system_and_its_namespace() -> None:
         "24 30 0:22 / /run rw,nosuid shared:5 - tmpfs tmpfs rw,size=100k\n"
         "90 30 8:1 / /run/x rw shared:9 master:5 - ext4 /dev/sda1 rw\n"
     )
-    run, other = mount_point(os.makedev(0, 22), text), mount_point(os.makedev(8, 1), text)
+    run, other = find_mount_point(os.makedev(0, 22), text), find_mount_point(os.makedev(8, 1), text)
     assert run is not None
     assert other is not None
     assert (run.file_system, run.receives) == ("tmpfs", False)
     assert (other.file_system, other.receives) == ("ext4", True)
-    assert mount_point(os.makedev(9, 9), text) is None
+    assert find_mount_point(os.makedev(9, 9), text) is None
 
 
 def test_a_directory_is_mounted_whole_with_the_mount_points_of_others(tmp_path: Path) -> None:
@@ -156,7 +156,7 @@ def test_a_directory_is_mounted_whole_with_the_mount_points_of_others(tmp_path: 
     assert mounts == [("/www", True), ("/www/state", False), ("/www/cache/seed", True)]
     for _ in range(2):
         files.write(folder, plan, lambda version: b"x")
-        found = {path.name: path.is_dir() for path in inside(folder, "/www").iterdir()}
+        found = {path.name: path.is_dir() for path in path_on_node(folder, "/www").iterdir()}
         assert found == {".gitkeep": False, "none": True, "cache": True, "sub": True, "state": False}
 
 
@@ -166,10 +166,10 @@ def test_a_writable_file_keeps_its_changes_until_it_gets_another_version(tmp_pat
     def write(version: int) -> str:
         settings = ContainerSettings(configs=[DataMount(name="state", version=version, mode="0644", writable=True)])
         files.write(folder, data_plan(settings, folder), lambda value: f"version {value.version}".encode())
-        return inside(folder, "/state").read_text()
+        return path_on_node(folder, "/state").read_text()
 
     assert write(1) == "version 1"
-    inside(folder, "/state").write_text("changed")
-    inside(folder, "/state").chmod(0o600)
-    assert (write(1), inside(folder, "/state").stat().st_mode & 0o777) == ("changed", 0o600)
+    path_on_node(folder, "/state").write_text("changed")
+    path_on_node(folder, "/state").chmod(0o600)
+    assert (write(1), path_on_node(folder, "/state").stat().st_mode & 0o777) == ("changed", 0o600)
     assert write(2) == "version 2"

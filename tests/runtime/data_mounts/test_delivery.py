@@ -15,7 +15,7 @@ from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.task import Task
 from runtime.data_mounts import delivery
 from runtime.data_mounts.delivery import DataDelivery
-from runtime.data_mounts.memory_folder import MemoryFolder, usual_path
+from runtime.data_mounts.memory_folder import MemoryFolder, default_path
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import NODE, LocalCluster
 from tests.runtime.place import Place, all_serving, running, spec_of_web
@@ -37,7 +37,7 @@ class Values:
 @pytest.fixture
 async def memory(place: Place) -> AsyncIterator[MemoryFolder]:
     # Not below `tmp_path`, where only root gets.
-    folder = MemoryFolder(usual_path(place.cluster_id))
+    folder = MemoryFolder(default_path(place.cluster_id))
     place.data = DataDelivery(place.cluster.fsm, place.engine, folder, Values())
     about = {"created_at_s": 1.0, "created_by": "a", "updated_at_s": 1.0, "updated_by": "a"}
     for name in ("password", "lost"):

@@ -8,11 +8,11 @@ import pytest
 import trio
 
 from runtime.databases import archiver as archiver_module
-from runtime.databases.archive import MOST_CHUNK_BYTES, WalArchive
+from runtime.databases.archive import MAX_CHUNK_BYTES, WalArchive
 from runtime.databases.archiver import Archiver, ArchiverDeps
 from runtime.databases.catalog import BaseFacts, Chunk
 from runtime.databases.positions import Timeline, floor_to_segment, locate_segment
-from runtime.databases.server import Moment
+from runtime.databases.server import WalClockReading
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.names import backup_name
 from runtime.volumes.backups.store import StoreError
@@ -51,7 +51,9 @@ class FakeServer:
     async def read_moment(self):
         self.now_s += 1
         transactions = f"{self.commits}:{self.commits}:"
-        return Moment(at_s=self.now_s, transactions=transactions, flushed=len(self.wal), inserted=len(self.wal))
+        return WalClockReading(
+            at_s=self.now_s, transactions=transactions, flushed=len(self.wal), inserted=len(self.wal)
+        )
 
     async def provide_slot(self, name):
         self.slot = len(self.wal) if self.slot is None else self.slot
@@ -163,7 +165,7 @@ async def test_times_are_offered_from_the_first_base_on(scene):
 
 
 async def test_a_quiet_server_is_current_without_new_objects(scene, monkeypatch):
-    monkeypatch.setattr(archiver_module, "_LOOK_S", 0.001)
+    monkeypatch.setattr(archiver_module, "_POLL_S", 0.001)
     monkeypatch.setattr(archiver_module, "ARCHIVE_PERIOD_S", 0.0)
     async with scene.archiving() as archiver:
         await scene.back_up()
@@ -293,7 +295,7 @@ async def test_a_damaged_object_is_refused(tmp_path, passphrase, damage):
     archive = open_archive(tmp_path, passphrase)
     chunk = Chunk(await archive.name_history(LINE, SYSTEM), 1, 0, 200)
     await archive.prepare()
-    await archive.write(chunk, bytes(MOST_CHUNK_BYTES + 1) if damage == "large" else random.Random(0).randbytes(200))
+    await archive.write(chunk, bytes(MAX_CHUNK_BYTES + 1) if damage == "large" else random.Random(0).randbytes(200))
     path = tmp_path / "nightly/wal" / chunk.name
     whole = path.read_bytes()
     changed = whole[:150] + bytes([whole[150] ^ 1]) + whole[151:]

@@ -52,7 +52,7 @@ class Site:
         while True:
             with trio.CancelScope() as self._session:
                 if self.has_session:
-                    await self.archiving.keep_archivers(self.server, self.data, lambda: self.data)
+                    await self.archiving.run_archivers(self.server, self.data, lambda: self.data)
             await trio.sleep(1)
 
     async def lose_sessions(self):
@@ -81,7 +81,7 @@ async def open_site(monkeypatch, *, backup_s=10):
     site = Site(world, data)
     async with trio.open_nursery() as site.nursery:
         site.nursery.start_soon(site.keep_sessions)
-        site.nursery.start_soon(site.archiving.keep_alerts)
+        site.nursery.start_soon(site.archiving.run_alert_loop)
         await trio.sleep(backup_s)
         assert not site.is_reported
         await site.end_backup()

@@ -60,22 +60,23 @@ _OWN_LINES = ["# Do not edit", "work_mem = '8MB'", "max_slot_wal_keep_size = '1G
 @given(st.lists(st.sampled_from(_OWN_LINES)), st.booleans(), st.integers(0, 2))
 def test_only_hiveminds_lines_are_added_and_taken_out(lines, limits_slots, replays):
     own = "".join(f"{line}\n" for line in lines)
-    rendered = settings.render_automatic(own, "/data", limits_slots=limits_slots)
+    rendered = settings.render_auto_conf(own, "/data", limits_slots=limits_slots)
     assert rendered.endswith("include_if_exists '/.hivemind-database/../data/hivemind.conf'\n")
     assert ("2047MB" in rendered) == limits_slots
     promoted = rendered + settings.REPLAY * replays
-    assert settings.render_automatic(promoted, "/data", limits_slots=limits_slots) == rendered
-    assert settings.strip_automatic(promoted) == own
+    assert settings.render_auto_conf(promoted, "/data", limits_slots=limits_slots) == rendered
+    assert settings.strip_auto_conf(promoted) == own
 
 
 def test_the_standby_that_alter_system_has_copied_is_taken_out():
     assert (
-        settings.strip_automatic(settings.render_own("hivemind_1") + "hot_standby = 'off'") == "hot_standby = 'off'\n"
+        settings.strip_auto_conf(settings.render_hivemind_conf("hivemind_1") + "hot_standby = 'off'")
+        == "hot_standby = 'off'\n"
     )
 
 
 def test_the_path_is_quoted():
-    assert "/it''s\\\\/hivemind.conf'" in settings.render_automatic("", "/it's\\", limits_slots=False)
+    assert "/it''s\\\\/hivemind.conf'" in settings.render_auto_conf("", "/it's\\", limits_slots=False)
 
 
 # -- replay
@@ -112,19 +113,19 @@ def test_the_copy_gets_the_longer_wal(tmp_path_factory, own_words, received_word
 
 def test_new_segments_are_whole_and_the_next_start_replays_them(tmp_path):
     data, received = make_copy(tmp_path)
-    (data / settings.AUTOMATIC).write_text("work_mem = '8MB'")
+    (data / settings.AUTO_CONF).write_text("work_mem = '8MB'")
     for name, content in {FIRST: _WAL, f"{FIRST}.partial": b"old", f"{SECOND}.partial": _WAL[:90], "note": b""}.items():
         (received / name).write_bytes(content)
     add_wal(tmp_path)
     files = {path.name: path.read_bytes() for path in (data / "pg_wal").iterdir()}
     assert files == {FIRST: _WAL, SECOND: _WAL[:90].ljust(SEGMENT, b"\0")}
     assert (data / "recovery.signal").exists()
-    assert (data / settings.AUTOMATIC).read_text() == "work_mem = '8MB'" + settings.REPLAY
+    assert (data / settings.AUTO_CONF).read_text() == "work_mem = '8MB'" + settings.REPLAY
 
 
 @pytest.mark.parametrize(
     "link",
-    [f"volume/pg/pg_wal/{FIRST}", f"volume/pg/{settings.AUTOMATIC}", "volume/pg/recovery.signal", f"received/{SECOND}"],
+    [f"volume/pg/pg_wal/{FIRST}", f"volume/pg/{settings.AUTO_CONF}", "volume/pg/recovery.signal", f"received/{SECOND}"],
 )
 def test_no_link_to_a_file_is_followed(tmp_path, link):
     data, received = make_copy(tmp_path)

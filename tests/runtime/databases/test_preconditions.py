@@ -6,7 +6,7 @@ from importlib.resources import files
 import pytest
 
 from consensus.model.server_options import is_off, is_zero, read_options
-from runtime.databases.preconditions import NAMES, Configuration, FileEntry, Setting, explain_obstacle
+from runtime.databases.preconditions import NAMES, Configuration, FileEntry, Setting, explain_standby_blocker
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ def test_values_are_read_as_postgres_does():
 )
 def test_both_the_present_value_and_the_next_one_count(source, running, in_files, place):
     entries = [FileEntry(name="fsync", value=value, file=f"{number}.conf") for number, value in enumerate(in_files)]
-    obstacle = explain_obstacle(
+    obstacle = explain_standby_blocker(
         Configuration(running={"fsync": Setting(value=running, source=source)}, entries=entries)
     )
     assert place in obstacle

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from runtime.databases.receivers import Receivers
+from runtime.databases.receivers import WalReceivers
 from runtime.databases.services import ReceiveRequest
 from runtime.volumes.results import VolumeBusy, VolumeNotHere
 from tests.consensus.apply.test_database import make_site
@@ -23,7 +23,7 @@ async def resume(state, root, task_id):
         segment_bytes=1024,
         resumes=True,
     )
-    await Receivers(stream.node_id, root, lambda: state, helpers=None, store=None).receive(request)
+    await WalReceivers(stream.node_id, root, lambda: state, helpers=None, store=None).receive(request)
 
 
 async def test_a_server_on_another_node_is_refused(tmp_path):

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from runtime.databases.session import ANSWER_S, QueryFailed, SessionLost, open_session, quote
+from runtime.databases.session import RESPONSE_TIMEOUT_S, QueryFailed, SessionLost, open_session, quote
 
 
 class Psql:
@@ -63,7 +63,7 @@ async def test_a_silent_server_ends_the_session(autojump_clock):
         began_s = trio.current_time()
         with pytest.raises(SessionLost, match="does not respond"):
             await session.ask("hold")
-        assert trio.current_time() - began_s == pytest.approx(ANSWER_S)
+        assert trio.current_time() - began_s == pytest.approx(RESPONSE_TIMEOUT_S)
 
 
 def test_a_literal_cannot_be_left():

@@ -247,8 +247,10 @@ def test_an_upgrade_lists_all_that_it_drops_and_its_advice_resumes_a_subscriptio
     wait_until(lambda: old.ask("TABLE t") == "1", 60, "the first row")
     old.ask(*(statement for statement, _, _ in DROPPED))
     before = [old.ask(query) for _, _, query in DROPPED]
-    affected = msgspec.json.decode(old.ask(restore_losses.QUERY), type=restore_losses.Affected)
-    assert affected == restore_losses.Affected(slots=["feed", "standby"], subscriptions=["s"], unlogged=["postgres"])
+    affected = msgspec.json.decode(old.ask(restore_losses.QUERY), type=restore_losses.AffectedObjects)
+    assert affected == restore_losses.AffectedObjects(
+        slots=["feed", "standby"], subscriptions=["s"], unlogged=["postgres"]
+    )
     assert [len(restore_losses.describe_losses(affected, replaces=each)) for each in (True, False)] == [3, 1]
 
     new, losses = site.upgrade(old, mode="immediate")

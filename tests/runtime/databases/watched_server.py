@@ -1,4 +1,5 @@
-"""A real PostgreSQL under the product's `ServerWatch`, with the real state machine and `pg_receivewal`, without Docker.
+"""A real PostgreSQL under the product's `ServerSupervisor`, with the real state machine and `pg_receivewal`, without
+Docker.
 
 The "container" is a mount namespace with a root directory of its own. The mirror's rounds are not modelled.
 """
@@ -23,8 +24,8 @@ from consensus.model.alert import AlertKind
 from runtime.databases.confirmation import name_standby
 from runtime.databases.server import STREAM_SLOTS
 from runtime.databases.services import RECEIVE
-from runtime.databases.settings import ROLE, SWITCH
-from runtime.databases.watch import ServerWatch, WatchDeps
+from runtime.databases.settings import MARKER_DIRECTORY, ROLE
+from runtime.databases.watch import ServerSupervisor, SupervisorDeps
 from runtime.engine.base import ContainerState
 from runtime.engine.errors import EngineUnavailable
 from runtime.volumes.results import VolumeError
@@ -114,7 +115,7 @@ class WatchedServer:
         shared = {"/usr", "/etc", "/dev", "/proc", str(self._programs.parent), *map(os.fsdecode, libraries)}
         mounts = [
             # First, because the programs may be below /tmp.
-            *(f"-t tmpfs none $ROOT{path}" for path in ("/tmp", SWITCH)),
+            *(f"-t tmpfs none $ROOT{path}" for path in ("/tmp", MARKER_DIRECTORY)),
             *(f"--rbind {path} $ROOT{path}" for path in sorted(shared)),
             f"--bind {self.volume} $ROOT{DATA}",
             f"--bind {self.other} $ROOT/other",
@@ -151,7 +152,7 @@ class WatchedServer:
             await trio.lowlevel.checkpoint()
             return SimpleNamespace(path=self.volume)
 
-        deps = WatchDeps(
+        deps = SupervisorDeps(
             fsm=self.site.fsm,
             proposer=SimpleNamespace(propose=propose),
             nodes=SimpleNamespace(node_id="n1", call=self._call),
@@ -161,7 +162,7 @@ class WatchedServer:
             is_unfenced=lambda: False,
             locate_volume=locate_volume,
         )
-        self.watch = ServerWatch(task, self.site.state.resolve_spec(task), "no-container", deps)
+        self.watch = ServerSupervisor(task, self.site.state.resolve_spec(task), "no-container", deps)
         self._watching, self._has_stopped_watching = trio.CancelScope(), trio.Event()
         self._nursery.start_soon(self._run_watch)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from runtime.engine.registry_login import RegistryLogin, best_place, place_of, refusal
+from runtime.engine.registry_login import RegistryLogin, find_longest_prefix, normalize_registry_prefix, refusal
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ from runtime.engine.registry_login import RegistryLogin, best_place, place_of, r
     ],
 )
 def test_places_as_people_write_them(text: str, place: str) -> None:
-    assert place_of(text) == place
+    assert normalize_registry_prefix(text) == place
 
 
 @pytest.mark.parametrize(
@@ -36,7 +36,7 @@ def test_places_as_people_write_them(text: str, place: str) -> None:
     ],
 )
 def test_the_longest_place_that_has_the_image(image: str, place: str | None) -> None:
-    assert best_place(image, ("docker.io", "docker.io/team", "ghcr.io", "ghcr.io/team")) == place
+    assert find_longest_prefix(image, ("docker.io", "docker.io/team", "ghcr.io", "ghcr.io/team")) == place
 
 
 def test_no_message_has_the_password() -> None:

@@ -18,7 +18,7 @@ from runtime.engine.cgroups import Cgroups
 from runtime.engine.docker.placement import ContainerPlacer, read_placement
 from runtime.engine.docker_api import DockerError
 from runtime.engine.process import task_groups
-from runtime.engine.reserve import Placement, Reserve, ReserveSettings, default_reserve
+from runtime.engine.reserve import CgroupPlacement, Reserve, ReserveSettings, default_reserve
 
 GIB, MIB = 1 << 30, 1 << 20
 DEFAULTS = {"memory": 4 * GIB - 384 * MIB, "pids": 32768 - 4096}
@@ -60,27 +60,27 @@ async def test_the_group_gets_its_limits_and_loses_them_with_off(
     tmp_path: Path, version: int, memory: str, pids: str
 ) -> None:
     cgroups = machine(tmp_path, version)
-    assert (await Reserve(ReserveSettings(), cgroups).ensure(Placement())).amounts == DEFAULTS
+    assert (await Reserve(ReserveSettings(), cgroups).ensure(CgroupPlacement())).amounts == DEFAULTS
     assert [int((cgroups.root / name).read_text()) for name in (memory, pids)] == list(DEFAULTS.values())
-    assert not (await Reserve(ReserveSettings("off", "off"), cgroups).ensure(Placement())).amounts
+    assert not (await Reserve(ReserveSettings("off", "off"), cgroups).ensure(CgroupPlacement())).amounts
     assert [(cgroups.root / name).read_text() for name in (memory, pids)] == ["-1" if version == 1 else "max", "max"]
 
 
 async def test_a_removed_group_is_created_again(tmp_path: Path) -> None:
     cgroups = machine(tmp_path, 2)
     reserve = Reserve(ReserveSettings(), cgroups)
-    await reserve.ensure(Placement())
+    await reserve.ensure(CgroupPlacement())
     (cgroups.root / "hivemind").rename(tmp_path / "removed")
-    await reserve.ensure(Placement())
+    await reserve.ensure(CgroupPlacement())
     assert cgroups.read_limit("pids", "hivemind") == DEFAULTS["pids"]
 
 
 async def test_a_limit_below_the_present_use_is_not_set(tmp_path: Path) -> None:
     """The kernel would kill containers at once."""
     cgroups = machine(tmp_path, 2)
-    await Reserve(ReserveSettings(), cgroups).ensure(Placement())
+    await Reserve(ReserveSettings(), cgroups).ensure(CgroupPlacement())
     write(cgroups.root / "hivemind/memory.stat", f"anon {3 * GIB}\nfile 1\n")
-    limits = await Reserve(ReserveSettings(memory=2 * GIB), cgroups).ensure(Placement())
+    limits = await Reserve(ReserveSettings(memory=2 * GIB), cgroups).ensure(CgroupPlacement())
     assert limits.amounts == DEFAULTS
     assert "use 3 GiB, which is more than 2 GiB" in limits.problems[0]
 
@@ -89,7 +89,7 @@ async def test_a_reserve_beyond_the_machine_and_a_missing_controller_are_logged(
     cgroups = machine(tmp_path, 2)
     write(cgroups.root / "cgroup.controllers", "cpu pids\n")
     with capture_logs() as logs:
-        limits = await Reserve(ReserveSettings(pids=40_000), cgroups).ensure(Placement())
+        limits = await Reserve(ReserveSettings(pids=40_000), cgroups).ensure(CgroupPlacement())
     assert limits.amounts == {"pids": DEFAULTS["pids"]}
     assert [line["reason"] for line in logs if line["event"] == "reserve_not_kept"] == [
         "the kernel's cgroup controller `memory` is not enabled",
@@ -100,7 +100,7 @@ async def test_a_reserve_beyond_the_machine_and_a_missing_controller_are_logged(
 async def test_limits_that_systemd_accepts_without_effect_are_not_shown(tmp_path: Path) -> None:
     calls: list[Sequence[str]] = []
     reserve = Reserve(ReserveSettings(), machine(tmp_path, 2), calls.append, units=tmp_path)
-    limits = await reserve.ensure(Placement(uses_systemd=True))
+    limits = await reserve.ensure(CgroupPlacement(uses_systemd=True))
     assert ["set-property", "--runtime", "hivemind.slice", f"MemoryMax={DEFAULTS['memory']}"] in calls
     assert not limits.amounts
     assert "the kernel shows no limit" in limits.problems[0]
@@ -178,10 +178,10 @@ async def test_incomplete_limits_are_not_recalled_for_ever(tmp_path: Path, mock_
     cgroups = machine(tmp_path, 2)
     write(cgroups.root / "hivemind", "a file, where no group can be made")
     reserve = Reserve(ReserveSettings(), cgroups)
-    assert not (await reserve.ensure(Placement())).amounts
+    assert not (await reserve.ensure(CgroupPlacement())).amounts
     (cgroups.root / "hivemind").unlink()
     mock_clock.jump(3600)
-    assert (await reserve.recall(Placement())).amounts == DEFAULTS
+    assert (await reserve.recall(CgroupPlacement())).amounts == DEFAULTS
 
 
 @pytest.mark.parametrize("obstacle", ["the engine", "the kernel", "systemd"])
@@ -198,7 +198,7 @@ async def test_a_container_is_created_without_a_reserve(tmp_path: Path, obstacle
 
 def test_tasks_of_the_process_engine_do_not_escape_a_limit_of_the_daemon(tmp_path: Path) -> None:
     cgroups = machine(tmp_path, 2)
-    assert task_groups.read_placement(cgroups) == Placement()
+    assert task_groups.read_placement(cgroups) == CgroupPlacement()
     write(cgroups.root / "system.slice/memory.max", f"{GIB}\n")
     assert "/system.slice has a limit" in task_groups.read_placement(cgroups).obstacle
 
@@ -207,6 +207,6 @@ async def test_the_slice_is_kept_out_of_the_start_of_a_shutdown(tmp_path: Path) 
     calls: list[Sequence[str]] = []
     reserve = Reserve(ReserveSettings(), machine(tmp_path, 2), calls.append, units=tmp_path)
     for _ in range(2):
-        await reserve.ensure(Placement(uses_systemd=True))
+        await reserve.ensure(CgroupPlacement(uses_systemd=True))
     assert "DefaultDependencies=no" in (tmp_path / "hivemind.slice.d/shutdown.conf").read_text()
     assert calls.count(["daemon-reload"]) == 1

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.engine.access import Access, open_directory
+from runtime.engine.access import Access, apply_access
 from runtime.engine.base import Mount
 from runtime.engine.docker import volume_access
 from runtime.engine.errors import InvalidSpec
@@ -46,7 +46,7 @@ def test_the_group_may_write_to_all_files_of_the_volume(tmp_path: Path) -> None:
     (volume / "folder/file").write_text("")
     (volume / "folder/file").chmod(0o700)
     (volume / "folder/link").symlink_to(outside)
-    open_directory(volume, Access(gid=4000))
+    apply_access(volume, Access(gid=4000))
     assert [
         (path.stat().st_gid, path.stat().st_mode & 0o7777) for path in (volume / "folder", volume / "folder/file")
     ] == [
@@ -56,7 +56,7 @@ def test_the_group_may_write_to_all_files_of_the_volume(tmp_path: Path) -> None:
     assert (outside.stat().st_gid, outside.stat().st_mode & 0o7777) == (0, 0o600)
     (volume / "folder/late").write_text("")
     os.chown(volume / "folder/late", 0, 0)
-    open_directory(volume, Access(gid=4000))
+    apply_access(volume, Access(gid=4000))
     assert (volume / "folder/late").stat().st_gid == 0
 
 
@@ -72,7 +72,7 @@ def test_files_that_another_container_removes_meanwhile_are_passed_over(
     for name in names:
         (tmp_path / name).touch()
     monkeypatch.setattr(os, "chown", remove_first)
-    open_directory(tmp_path, Access(gid=4000))
+    apply_access(tmp_path, Access(gid=4000))
     assert {(path.name, path.stat().st_gid) for path in tmp_path.iterdir()} == {("a", 4000), ("c", 4000)}
 
 
@@ -82,11 +82,11 @@ def test_a_container_may_change_the_permissions_afterwards(tmp_path: Path) -> No
         os.setxattr(tmp_path, "trusted.test", b"")
     except OSError:
         pytest.skip("this file system has no trusted attributes, or they need more rights")
-    open_directory(tmp_path, Access(gid=4000))
+    apply_access(tmp_path, Access(gid=4000))
     tmp_path.chmod(0o700)
-    open_directory(tmp_path, Access(gid=4000))
+    apply_access(tmp_path, Access(gid=4000))
     assert tmp_path.stat().st_mode & 0o7777 == 0o700
-    open_directory(tmp_path, Access(gid=4001))
+    apply_access(tmp_path, Access(gid=4001))
     assert (tmp_path.stat().st_gid, tmp_path.stat().st_mode & 0o7777) == (4001, 0o2770)
 
 

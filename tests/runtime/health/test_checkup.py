@@ -12,7 +12,7 @@ from runtime.health.checkup import (
     HISTORY_LENGTH,
     READY_WITHIN_S,
     CheckName,
-    Checkup,
+    HealthAggregator,
     Verdict,
     adopt_verdict,
     await_first_pass,
@@ -27,12 +27,12 @@ PLAN = ProbePlan(TARGET, Rules(interval_s=10.0, timeout_s=1.0, unhealthy_thresho
 ACTION = Action(TARGET, 5.0)
 
 
-def _checkup(since: Verdict | None = None, **checks: Any) -> Checkup:
+def _checkup(since: Verdict | None = None, **checks: Any) -> HealthAggregator:
     plans = Checks(**checks)
-    return Checkup(plans, since=since or first_verdict(plans), now_s=0.0)
+    return HealthAggregator(plans, since=since or first_verdict(plans), now_s=0.0)
 
 
-def _give(checkup: Checkup, name: CheckName, *problems: str) -> list[Verdict]:
+def _give(checkup: HealthAggregator, name: CheckName, *problems: str) -> list[Verdict]:
     return [checkup.record(name, problem, float(n)) for n, problem in enumerate(problems)]
 
 

@@ -19,7 +19,7 @@ from consensus.queries.awaited_ports import AwaitedPorts
 from runtime.engine.base import ContainerState
 from runtime.health.checkup import Verdict
 from runtime.health.port_check import check_ports
-from runtime.health.port_verdict import LISTENS, Listener, PortJudge, PortTarget, Sighting
+from runtime.health.port_verdict import LISTENS, Listener, PortEvaluator, PortTarget, SocketSnapshot
 from runtime.health.sockets import inspect_sockets
 
 ADDRESS = "10.244.1.2"
@@ -28,10 +28,10 @@ ADDRESS = "10.244.1.2"
 def judge_for(seconds, sockets, *, tcp=(8080,), udp=(), is_routed=False, serves=False, cores=0.0, port_map=None):
     """Return the verdict after a sighting of `sockets`, such as ``tcp 0.0.0.0 80``, in each second."""
     ports = AwaitedPorts(replica="web-1", tcp=frozenset(tcp), udp=frozenset(udp), is_routed=is_routed)
-    judge = PortJudge(PortTarget(ports, ADDRESS, port_map or {}), serves=serves, age_s=0, now_s=0)
+    judge = PortEvaluator(PortTarget(ports, ADDRESS, port_map or {}), serves=serves, age_s=0, now_s=0)
     listeners = frozenset(Listener(kind, ip_address(at), int(port)) for kind, at, port in map(str.split, sockets))
     for now_s in range(seconds + 1):
-        judge.record_sighting(Sighting(listeners, cores * now_s), now_s)
+        judge.record_socket_snapshot(SocketSnapshot(listeners, cores * now_s), now_s)
         verdict = judge.judge(now_s)
     return verdict
 

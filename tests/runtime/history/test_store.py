@@ -28,7 +28,7 @@ def query(first: int, last: int, slots: int = 1, **more: str) -> UsageQuery:
 
 
 def test_only_the_last_containers_of_deleted_apps_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stores, "MAX_OF_DELETED", 2)
+    monkeypatch.setattr(stores, "MAX_DELETED_CONTAINERS", 2)
     store = UsageStore("node")
     store.add(0, NODE, {"web.1": (WEB, sample(1.0))})
     for slot in range(1, 6):

@@ -19,9 +19,9 @@ from consensus.model.stack_deploy import DeployAuthor, StackDeploy
 from runtime.engine.base import ImageLayer, ImageRef, PullPolicy, StoredImage
 from runtime.engine.errors import ImageNotFound, ImagePullFailed
 from runtime.engine.registry_login import NoLogins, RegistryLogin
-from runtime.images.cleaner import RECHECK_S, SPARED_S, ImageCleaner, missing_bytes
+from runtime.images.cleaner import MIN_AGE_S, RECHECK_S, ImageCleaner, missing_bytes
 from runtime.node.disks import Disk
-from runtime.registry.paths import name_at
+from runtime.registry.paths import to_engine_name
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import NODE, LocalCluster
@@ -60,7 +60,7 @@ class Bench:
         )
         self.engine.layers[name] = (BASE, ImageLayer(name, 10))
         ref = ImageRef(image_id=name, digest=None, architecture="amd64", pulled=pulled)
-        await self.cleaner.note_pull(ref, "default", f"{name}:1", login=False)
+        await self.cleaner.record_pull(ref, "default", f"{name}:1", login=False)
 
     @property
     def left(self) -> list[str]:
@@ -78,16 +78,16 @@ async def test_images_go_when_they_were_unused_for_long(bench: Bench) -> None:
     await bench.add("old")
     bench.now_s += WEEK_S / 2
     await bench.add("young")
-    await bench.cleaner.look()
+    await bench.cleaner.check_once()
     assert bench.left == ["used", "built", "old", "young"]
     bench.now_s += WEEK_S / 2
     bench.cleaner = bench.again()  # The records survive a restart.
-    await bench.cleaner.look()
+    await bench.cleaner.check_once()
     assert bench.left == ["used", "built", "young"]
     assert (bench.cleaner.counts.removed, bench.cleaner.counts.freed_bytes) == (1, 10)
     await bench.cluster.do(SetSetting("images.prune_foreign", True))
     await bench.cluster.do(SetSetting("images.max_unused_s", 0))
-    await bench.cleaner.look()
+    await bench.cleaner.check_once()
     assert bench.left == ["used"]
 
 
@@ -98,10 +98,10 @@ async def test_a_pulled_image_stays_while_it_has_a_name_of_the_user(bench: Bench
     pulled = bench.engine.images["db"]
     bench.engine.images["db"] = replace(pulled, names=(*pulled.names, own_name))
     bench.now_s += WEEK_S
-    await bench.cleaner.look()
+    await bench.cleaner.check_once()
     assert bench.left == ["db"]
     bench.engine.images["db"] = pulled
-    await bench.cleaner.look()
+    await bench.cleaner.check_once()
     assert bench.left == []
 
 
@@ -112,7 +112,7 @@ async def test_records_of_earlier_versions_tell_own_names_by_their_repositories(
         bench.engine.images[name] = replace(bench.engine.images[name], names=names, digests=digests)
     record = {"used_at_s": 0.0, "pulled": True}
     (bench.folder / "images.json").write_text(json.dumps({"plain": record, "tagged": record}))
-    await bench.again().look()
+    await bench.again().check_once()
     assert bench.left == ["tagged"]
 
 
@@ -120,7 +120,7 @@ async def test_a_full_disk_takes_the_longest_unused_first(bench: Bench) -> None:
     for name in ("a", "b", "c", "d"):
         await bench.add(name)
     assert not await bench.cleaner.remove(unused_s=WEEK_S, want_bytes=15, foreign=False, reason="")
-    bench.now_s += SPARED_S
+    bench.now_s += MIN_AGE_S
     removed = await bench.cleaner.remove(unused_s=WEEK_S, want_bytes=15, foreign=False, reason="", dry_run=True)
     assert [image.id for image in removed] == ["a", "b"]
     assert bench.left == ["a", "b", "c", "d"]
@@ -130,7 +130,7 @@ async def test_a_full_disk_takes_the_longest_unused_first(bench: Bench) -> None:
 
 async def test_the_cache_of_builds_goes_before_any_image(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     await bench.add("old")
-    bench.now_s += SPARED_S
+    bench.now_s += MIN_AGE_S
     disk = Disk(total=100, free=1)
 
     async def free_cache(keep_bytes: int) -> None:
@@ -150,11 +150,11 @@ async def test_the_cache_of_builds_goes_before_any_image(bench: Bench, monkeypat
         free_cache=free_cache,
     )
     bench.engine.data_root = str(bench.folder)
-    await bench.cleaner.look()
+    await bench.cleaner.check_once()
     assert (disk.free, bench.left) == (50, ["old"])
     disk = Disk(total=100, free=1)
     monkeypatch.setattr(bench.cleaner, "_free_cache", None)
-    await bench.cleaner.look()
+    await bench.cleaner.check_once()
     assert bench.left == []
 
 
@@ -169,10 +169,10 @@ async def test_the_cache_is_limited_once_after_a_build(bench: Bench, monkeypatch
     monkeypatch.setattr(bench.cleaner, "_local", True)
     bench.engine.data_root = str(bench.folder)
     await bench.cluster.do(SetSetting("images.max_build_cache", 0.25))
-    await bench.cleaner.look()
+    await bench.cleaner.check_once()
     bench.cleaner.note_build()
     for _ in range(2):
-        await bench.cleaner.look()
+        await bench.cleaner.check_once()
     assert limits == [250]
 
 
@@ -221,11 +221,11 @@ async def test_images_that_the_cluster_holds_have_another_name_on_the_engine(ben
     for number, name in enumerate(("pinned", "plain", "revision", "old")):
         digest = f"sha256:{number:064}"
         await bench.add(name)
-        stored = name_at("127.0.0.1:4484", "default", f"{name}:1")
+        stored = to_engine_name("127.0.0.1:4484", "default", f"{name}:1")
         pulled = replace(bench.engine.images[name], names=(stored,), digests=(f"{stored.removesuffix(':1')}@{digest}",))
         bench.engine.images[name] = pulled
         built = ImageRef(image_id=name, digest=None, architecture="amd64", pulled=True)
-        await bench.cleaner.note_pull(built, "default", stored, login=False)
+        await bench.cleaner.record_pull(built, "default", stored, login=False)
         version = ImageVersion(digest=digest, size_bytes=1, blobs=[digest], holders=[])
         await bench.cluster.do(PushImage(namespace="default", image=f"{name}:1", version=version))
     pinned = JobSpec(name="a", image="pinned:1", image_digest=f"sha256:{0:064}", schedule="@daily")
@@ -238,7 +238,7 @@ async def test_images_that_the_cluster_holds_have_another_name_on_the_engine(ben
 
 async def test_a_pull_onto_a_full_disk_makes_room(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     await bench.add("old")
-    bench.now_s += SPARED_S
+    bench.now_s += MIN_AGE_S
     bench.engine.pull_error = ImagePullFailed("cannot pull web:1: write /var/lib/x: no space left on device")
     pulls = ImagePulls(bench.engine, None, bench.cleaner, parallel_pulls=1)
     remove = bench.engine.remove_image

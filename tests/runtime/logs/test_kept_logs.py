@@ -20,7 +20,7 @@ from runtime.engine.docker.json_file import json_files
 from runtime.gateway.local import NodeContainers
 from runtime.gateway.logs import LogRequest
 from runtime.logs.former_container import FormerContainer
-from runtime.logs.kept_logs import MAX_AGE_S, MAX_BYTES, MAX_LOGS, KeptLogs
+from runtime.logs.kept_logs import MAX_AGE_S, MAX_BYTES, MAX_LOGS, RetainedLogs
 from runtime.tasks.effects import Remove, Stop
 from runtime.tasks.former_container import former_container
 from runtime.tasks.inputs import Succeeded
@@ -47,7 +47,7 @@ def engine() -> FakeEngine:
 
 
 async def test_a_log_is_read_after_its_container_is_gone(engine: FakeEngine, tmp_path: Path) -> None:
-    kept = KeptLogs(tmp_path / "kept")
+    kept = RetainedLogs(tmp_path / "kept")
     await kept.keep(engine, "c1", failed="web.1.aa")
     node = NodeContainers(NoTasks(), engine, list, kept)
     for request, expected in (
@@ -64,18 +64,18 @@ async def test_a_log_is_read_after_its_container_is_gone(engine: FakeEngine, tmp
 
 @pytest.mark.slow
 async def test_old_logs_are_deleted_by_number_and_age(engine: FakeEngine, tmp_path: Path) -> None:
-    kept = KeptLogs(tmp_path, now_s=lambda: 1_000_000.0)
+    kept = RetainedLogs(tmp_path, now_s=lambda: 1_000_000.0)
     for number in range(MAX_LOGS):
         await kept.keep(engine, "c1", failed=f"web.{number}")
         os.utime(tmp_path / f"web.{number}", (1_000_000 - MAX_AGE_S + number,) * 2)
-    kept = KeptLogs(tmp_path, now_s=lambda: 1_000_000.0)
+    kept = RetainedLogs(tmp_path, now_s=lambda: 1_000_000.0)
     await kept.keep(engine, "c1", failed="last")
     assert [kept.has(f"web.{number}") for number in (0, 1, 2, MAX_LOGS - 1)] == [False, True, True, True]
-    later = KeptLogs(tmp_path, now_s=lambda: 1_000_000.0 + MAX_AGE_S)
+    later = RetainedLogs(tmp_path, now_s=lambda: 1_000_000.0 + MAX_AGE_S)
     await later.keep(engine, "c1", failed="later")
     assert [later.has(name) for name in (f"web.{MAX_LOGS - 1}", "last", "later")] == [False, True, True]
     (tmp_path / "stray").mkdir()
-    much_later = KeptLogs(tmp_path, now_s=lambda: time.time() + MAX_AGE_S + 60)
+    much_later = RetainedLogs(tmp_path, now_s=lambda: time.time() + MAX_AGE_S + 60)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(much_later.run)
         while much_later.has("later") or much_later.has("stray"):
@@ -85,7 +85,7 @@ async def test_old_logs_are_deleted_by_number_and_age(engine: FakeEngine, tmp_pa
 
 async def test_the_end_of_a_long_log_is_kept(engine: FakeEngine, tmp_path: Path) -> None:
     engine.log_lines = [LogLine("stdout", number, b"x" * 1000) for number in range(2000)]
-    kept = KeptLogs(tmp_path)
+    kept = RetainedLogs(tmp_path)
     await kept.keep(engine, "c1", failed="web.1.aa")
     found = [line async for lines in kept.lines("web.1.aa", tail=None, since_s=None, until_s=None) for line in lines]
     assert found == engine.log_lines[-(MAX_BYTES // 1000) :]
@@ -119,10 +119,10 @@ async def test_every_removed_container_leaves_its_log_where_the_files_are_here(t
     (engine.folder / "c1-json.log.2.gz").write_bytes(gzip.compress(rows[0]))
     (engine.folder / "c1-json.log.1").write_bytes(rows[1])
     (engine.folder / "c1-json.log").write_bytes(rows[2])
-    kept = KeptLogs(tmp_path / "kept")
+    kept = RetainedLogs(tmp_path / "kept")
     await kept.keep(engine, "c1", former("web.1.aa"))
     shutil.rmtree(engine.folder)
-    for again in (kept, KeptLogs(tmp_path / "kept")):
+    for again in (kept, RetainedLogs(tmp_path / "kept")):
         found = [
             line async for lines in again.lines("web.1.aa", tail=None, since_s=None, until_s=None) for line in lines
         ]
@@ -138,7 +138,7 @@ async def test_every_removed_container_leaves_its_log_where_the_files_are_here(t
 async def test_logs_of_failed_tasks_outlast_those_of_others(tmp_path: Path) -> None:
     engine = LocalFiles(tmp_path / "engine")
     (engine.folder / "c1-json.log").write_bytes(b"")
-    kept = KeptLogs(tmp_path / "kept")
+    kept = RetainedLogs(tmp_path / "kept")
     await kept.keep(engine, "c1", former("web.1.failed"), failed="web.1.failed")
     for number in range(MAX_LOGS):
         await kept.keep(engine, "c1", former(f"web.{number}.aa"))
@@ -147,7 +147,7 @@ async def test_logs_of_failed_tasks_outlast_those_of_others(tmp_path: Path) -> N
 
 async def test_a_search_counts_only_lines_with_the_text(engine: FakeEngine, tmp_path: Path) -> None:
     engine.log_lines = [LogLine("stdout", number, b"GET /%d" % (number % 3)) for number in range(9)]
-    kept = KeptLogs(tmp_path)
+    kept = RetainedLogs(tmp_path)
     await kept.keep(engine, "c1", failed="web.1.aa")
     node = NodeContainers(NoTasks(), engine, list, kept)
     for tail, search, expected in (
@@ -164,7 +164,7 @@ async def test_a_search_counts_only_lines_with_the_text(engine: FakeEngine, tmp_
 
 async def test_a_missing_log_does_not_delay_the_removal(engine: FakeEngine, tmp_path: Path) -> None:
     engine.down = True
-    kept = KeptLogs(tmp_path)
+    kept = RetainedLogs(tmp_path)
     await kept.keep(engine, "c1", failed="web.1.aa")
     assert not kept.has("web.1.aa")
 
@@ -191,7 +191,7 @@ async def test_containers_of_forgotten_tasks_belong_to_the_app_that_their_label_
     engine = LocalFiles(tmp_path / "engine")
     (engine.folder / "c1-json.log").write_bytes(b"")
     unknown = replace(container("exited"), labels={labels.APP: "web", labels.NODE: "n1"})
-    kept = KeptLogs(tmp_path / "kept", namespace_of=lambda task: {"web": "shop"}.get(task.app))
+    kept = RetainedLogs(tmp_path / "kept", namespace_of=lambda task: {"web": "shop"}.get(task.app))
     for app in ("web", "gone"):
         found = former_container(f"{app}.2.aa", replace(unknown, labels={**unknown.labels, labels.APP: app}))
         await kept.keep(engine, "c1", found)

@@ -9,7 +9,7 @@ import trio
 
 from runtime.container_access import LogLine, LogLines
 from runtime.engine.errors import EngineUnavailable
-from runtime.logs.read_ahead import TAKEN_BYTES, LogBuffer, read_ahead
+from runtime.logs.read_ahead import BATCH_BYTES, LogBuffer, read_ahead
 
 _BEGAN_S = 1000.0
 _TEXT = b"x" * 1000
@@ -77,4 +77,4 @@ def test_many_lines_are_returned_in_several_batches() -> None:
     while buffer:
         taken.append(sum(len(line.text) for line in buffer.take()))
     assert sum(taken) == 1_000_000
-    assert max(taken) < TAKEN_BYTES + 10_000
+    assert max(taken) < BATCH_BYTES + 10_000

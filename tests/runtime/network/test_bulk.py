@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from runtime.network import bulk
-from runtime.network.bulk import Steps, Wait, limited, transfer
+from runtime.network.bulk import Steps, Wait, transfer, with_idle_timeout
 
 DATA = os.urandom(5_000_000)
 
@@ -49,7 +49,7 @@ async def test_data_arrives_whole_with_pauses(ends: tuple[trio.socket.SocketType
         async with trio.open_nursery() as nursery:
             nursery.start_soon(receive)
             await transfer(_sending(left, DATA[:1_000_000]))
-            await trio.sleep(2 * bulk._PATIENCE_S)  # The event loop waits now.
+            await trio.sleep(2 * bulk._THREAD_WAIT_S)  # The event loop waits now.
             await transfer(_sending(left, DATA[1_000_000:]))
     assert received == DATA
 
@@ -84,9 +84,9 @@ async def test_steps_continue_without_a_connection_that_is_too_slow(
 
     def steps() -> Steps[bytes]:
         with pytest.raises(trio.TooSlowError):
-            yield from limited(silent(), 0.01)
-        yield from limited(_sending(ends[0], b"late"), 60.0)
-        return (yield from limited(_receiving(ends[1], 4), 60.0))
+            yield from with_idle_timeout(silent(), 0.01)
+        yield from with_idle_timeout(_sending(ends[0], b"late"), 60.0)
+        return (yield from with_idle_timeout(_receiving(ends[1], 4), 60.0))
 
     assert await transfer(steps()) == b"late"
     assert closed == [True]

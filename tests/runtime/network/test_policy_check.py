@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.published_port import PublishedPort
-from runtime.network.policy_check import Clients, PolicyCheck, clients_of
+from runtime.network.policy_check import AllowedClients, PolicyCheck, find_allowed_clients
 from runtime.network.routes import Backend, ServiceAddress
 from tests.consensus.making import running, spec
 from tests.runtime.network.nft.overlay_state import add_ipv6, overlay_cluster, policy, serve
@@ -84,7 +84,7 @@ def test_policies_allow_the_right_connections(policies: list[dict[str, Any]], al
     check = PolicyCheck("n1")
     attempts = [(OUTSIDE, "web"), (DB, "web"), (WEB, "db"), (OTHER, "db")]
     assert {pair for pair in attempts if check.allows(feed.state, pair[0], targets[pair[1]], PUBLISHED)} == allowed
-    clients = {name: clients_of(feed.state, [target]) for name, target in targets.items()}
+    clients = {name: find_allowed_clients(feed.state, [target]) for name, target in targets.items()}
     assert {(client, name) for client, name in attempts if _may_connect(clients[name], client)} == allowed
     assert check.allows(feed.state, "127.0.0.1", targets["web"], PUBLISHED)
     assert check.allows(feed.state, feed.state.nodes["n1"].facts.address, targets["web"], PUBLISHED)
@@ -124,7 +124,7 @@ def test_an_internal_container_reaches_no_external_endpoint_through_a_published_
     assert find_allowed(Backend("", "", 80, "198.51.100.9", 80)) == (strangers if internal else clients)
 
 
-def _may_connect(clients: Clients, client: str) -> bool:
+def _may_connect(clients: AllowedClients, client: str) -> bool:
     if client in clients.refused:
         return False
     return clients.admitted is None or any(ip_address(client) in ip_network(each) for each in clients.admitted)

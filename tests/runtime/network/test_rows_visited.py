@@ -7,14 +7,14 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.network import OverlayMode
 from runtime.network.dns.clients import Clients
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from tests.consensus.making import Feed, facts
 from tests.runtime.network.nft.overlay_state import serve
 from tests.support.row_visits import count_visits, find_growth, grow
 
 
 def test_a_start_visits_no_more_rows_among_ten_times_the_apps():
-    feed, compiler, touched, counts = Feed(), Compiler("n1"), set(), []
+    feed, compiler, touched, counts = Feed(), RulesetCompiler("n1"), set(), []
     feed.fsm.on_touch(touched.update)
     about = replace(facts(1, engine="docker"), overlay=OverlayMode.VXLAN)
     feed.accepted(c.AddNode("n1", about), c.StartNode("n1", boot_id="b", facts=about))

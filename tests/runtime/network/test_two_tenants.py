@@ -28,7 +28,7 @@ from runtime.data_mounts.plan import data_plan
 from runtime.network.dns import names
 from runtime.network.dns.clients import Clients
 from runtime.network.frontends import first_port, port_number
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.route_table import RouteTable
 from tests.api.conftest import Client, World
 from tests.runtime.network.nft.kernel import NODE, Wiring, to_ipv6
@@ -295,7 +295,7 @@ class Scene:
 
 @pytest.fixture
 def wiring(own_network, monkeypatch):
-    monkeypatch.setattr(catch_up, "PAUSE_S", 0.0)
+    monkeypatch.setattr(catch_up, "CHECK_INTERVAL_S", 0.0)
     with ExitStack() as stack:
         yield Wiring([WEB, DB, OTHER, OUTSIDE], stack, ipv6=True)
 
@@ -310,7 +310,7 @@ def test_no_write_of_a_tenant_changes_another_one(wiring, levels):
     accepted = Counter()
 
     async def check(writes):
-        scene, compiler, touched = await Scene().set_up(*levels), Compiler("node-1"), set()
+        scene, compiler, touched = await Scene().set_up(*levels), RulesetCompiler("node-1"), set()
         scene.world.fsm.on_touch(touched.update)
         compiler.update(scene.state, (), {})
         wiring.load(compiler, whole=True)

@@ -8,7 +8,7 @@ import pytest
 
 from runtime.engine.docker.values import make_device_request
 from runtime.engine.errors import InvalidSpec
-from runtime.node.devices import make_offer, read_devices
+from runtime.node.devices import map_device_units, read_devices
 
 NVIDIA = """
 cdiVersion: 0.5.0
@@ -32,7 +32,7 @@ def test_each_device_counts_once_and_a_broken_file_hides_no_other(tmp_path):
         (tmp_path / name).write_text(text)
     files, problems = read_devices([str(tmp_path), str(tmp_path / "missing")])
     assert [problem.partition(": ")[0] for problem in problems] == [str(tmp_path / name) for name in broken]
-    offer = {name: [unit.partition("=")[2] for unit in units] for name, units in make_offer(files).items()}
+    offer = {name: [unit.partition("=")[2] for unit in units] for name, units in map_device_units(files).items()}
     assert offer == {
         "x.test/fpga=a": ["a"],
         "x.test/fpga=b": ["b"],

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consensus.commands import AddNode, RemoveNode
 from runtime import labels
 from runtime.engine.base import ContainerSpec
-from runtime.node.former_nodes import RETRY_S, FormerNodes
+from runtime.node.former_nodes import RETRY_S, FormerNodeCleaner
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import CLUSTER, FACTS, NODE, LocalCluster
 
@@ -40,7 +40,7 @@ async def test_containers_of_a_node_that_is_no_member_go(
     cluster: LocalCluster, autojump_clock: trio.testing.MockClock
 ) -> None:
     engine = await _engine((CLUSTER, "gone"), (CLUSTER, NODE), (CLUSTER, "member"), ("another", "gone"))
-    former = FormerNodes(NODE, CLUSTER, cluster.fsm, engine, cluster.caught_up)
+    former = FormerNodeCleaner(NODE, CLUSTER, cluster.fsm, engine, cluster.caught_up)
     cluster.caught_up_now = trio.Event()
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:

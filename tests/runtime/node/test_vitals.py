@@ -9,12 +9,14 @@ import trio
 import trio.testing
 
 from runtime.node.node_vitals import NodeVitals
-from runtime.node.vitals import MAX_PACKED_BYTES, SAMPLE_S, VitalsSampler, pack, unpack
+from runtime.node.vitals import MAX_PACKED_BYTES, SAMPLE_S, ResourceSampler, pack, unpack
 
 
 async def test_samples_are_published_and_kept(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
     published: list[bytes] = []
-    sampler = VitalsSampler(tmp_path, containers=lambda: 7, publish=published.append, count_nodes=lambda: 3, sample_s=5)
+    sampler = ResourceSampler(
+        tmp_path, containers=lambda: 7, publish=published.append, count_nodes=lambda: 3, sample_s=5
+    )
     with trio.move_on_after(16):
         await sampler.run()
     assert len(published) == len(sampler.history) == 4
@@ -52,7 +54,7 @@ def test_invalid_vitals_are_ignored() -> None:
 @pytest.mark.parametrize(("nodes", "expected"), [(0, 10), (20, 10), (21, 5), (100, 2), (1000, 1)])
 async def test_a_larger_cluster_publishes_fewer_samples(tmp_path, autojump_clock, nodes, expected):
     published = []
-    sampler = VitalsSampler(tmp_path, containers=lambda: 0, publish=published.append, count_nodes=lambda: nodes)
+    sampler = ResourceSampler(tmp_path, containers=lambda: 0, publish=published.append, count_nodes=lambda: nodes)
     with trio.move_on_after(9.5 * SAMPLE_S):
         await sampler.run()
     assert (len(published), len(sampler.history)) == (expected, 10)

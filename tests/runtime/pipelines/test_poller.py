@@ -45,7 +45,7 @@ def test_a_run_begins_once_for_each_new_commit() -> None:
     feed = _feed()
 
     def command(commit: str) -> c.PushToPipeline | None:
-        return poller.command_for(feed.state, feed.state.pipelines["web-1"], Commit(commit))
+        return poller.build_run_command(feed.state, feed.state.pipelines["web-1"], Commit(commit))
 
     first = command(OLD)
     assert first is not None
@@ -67,10 +67,10 @@ def test_a_run_without_a_known_commit_is_waited_for() -> None:
     outcome = feed(c.TriggerPipeline("web-1"))
     assert isinstance(outcome, RunStarted)
     pipeline = feed.state.pipelines["web-1"]
-    assert poller.command_for(feed.state, pipeline, Commit(NEW)) is None
+    assert poller.build_run_command(feed.state, pipeline, Commit(NEW)) is None
     feed.accepted(c.AdvancePipelineRun(run_id=outcome.run_id, attempt=0, step="clone"))
     feed.accepted(c.EndPipelineRun(run_id=outcome.run_id, attempt=0, reason="clone: the server did not respond"))
-    assert poller.command_for(feed.state, pipeline, Commit(NEW)) is not None
+    assert poller.build_run_command(feed.state, pipeline, Commit(NEW)) is not None
 
 
 class _Applying:
@@ -97,7 +97,7 @@ async def test_a_repository_that_crashes_the_look_ends_no_daemon(
     tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=UserUrls())
     made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
     with record_failures() as errors:
-        await made.look(feed.state.pipelines["web"])
+        await made.check_once(feed.state.pipelines["web"])
     assert {unit: type(error) for unit, error in errors.items()} == {"pipeline web": UnicodeError}
 
 
@@ -118,7 +118,7 @@ async def test_only_commits_that_change_the_paths_are_built(tmp_path: Path, monk
         for files in ({"src/a": "1"}, {"src/a.txt": "1", "b": "1"}, {"b": "2"}, {"src/a": "2"}):
             commit = git.push("Change", files)
             for _ in range(2):
-                await made.look(feed.state.pipelines["web"])
+                await made.check_once(feed.state.pipelines["web"])
             newest = max(feed.state.pipeline_runs.values(), key=lambda run: run.number).commit
             built.append(newest is not None and newest.hash == commit)
         assert built == [True, False, False, True]
@@ -127,7 +127,7 @@ async def test_only_commits_that_change_the_paths_are_built(tmp_path: Path, monk
         # A pipeline that was triggered by tags knows no commit.
         feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit(OLD, tag="v1")))
         commit = git.push("Change", {"b": "3"})
-        await made.look(feed.state.pipelines["web"])
+        await made.check_once(feed.state.pipelines["web"])
         assert feed.state.pipelines["web"].newest == commit
 
 
@@ -150,14 +150,14 @@ async def test_a_look_that_was_asked_for_finds_files_that_a_force_push_dropped(
         urls = UserUrls([ip_network("127.0.0.0/8")])
         tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=urls)
         made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
-        look, decided = made.look, []
+        look, decided = made.check_once, []
 
         async def look_then_trust(pipeline: Pipeline) -> bool:
             decided.append(await look(pipeline))
             monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
             return decided[-1]
 
-        monkeypatch.setattr(made, "look", look_then_trust)
+        monkeypatch.setattr(made, "check_once", look_then_trust)
         await made.poll_once("web")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(made.run)
@@ -179,7 +179,7 @@ async def test_a_look_does_not_replace_the_run_of_a_newer_push(tmp_path: Path, m
     monkeypatch.setattr("runtime.pipelines.checkout.Repository.newest", newest)
     tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=UserUrls())
     made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
-    assert not await made.look(feed.state.pipelines["web-1"])
+    assert not await made.check_once(feed.state.pipelines["web-1"])
     assert feed.state.pipelines["web-1"].newest == NEW
 
 
@@ -199,7 +199,7 @@ async def test_a_stack_backs_up_its_webhook_and_says_when_it_cannot(tmp_path: Pa
 
         async def look() -> Pipeline:
             (pipeline,) = poller.polled_by(feed.state, "n1")
-            await made.look(pipeline)
+            await made.check_once(pipeline)
             return feed.state.pipelines["blog/blog"]
 
         git.push("Elsewhere", {"other.env": "2"})
@@ -209,7 +209,7 @@ async def test_a_stack_backs_up_its_webhook_and_says_when_it_cannot(tmp_path: Pa
 
         with monkeypatch.context() as broken:
             broken.delenv("GIT_SSL_CAINFO")
-            errors = [(await look()).poll_error for _ in range(poller.FAILURES)]
+            errors = [(await look()).poll_error for _ in range(poller.FAILURES_BEFORE_ALERT)]
         assert [bool(error) for error in errors] == [False, False, True]
         assert [errors[-1] in alert.message for alert in feed.state.alerts.values()] == [True]
         assert ((await look()).poll_error, len(feed.state.alerts)) == ("", 0)

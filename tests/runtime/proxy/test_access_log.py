@@ -38,7 +38,7 @@ def query(**more: object) -> RequestQuery:
 
 
 def test_the_newest_requests_of_an_app(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(access_log, "_PIECE", 100)
+    monkeypatch.setattr(access_log, "_CHUNK_BYTES", 100)
     log = AccessLog(tmp_path / "requests.log")
     assert log.read(query()) == []
     foreign = line(3, target="shop:web:0b", path='/"target":"default:web:')

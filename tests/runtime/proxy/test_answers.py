@@ -21,7 +21,7 @@ from h2.events import DataReceived, ResponseReceived, StreamEnded
 from consensus.model.http_route import Redirect
 from runtime.proxy.config import CONNECT_TIMEOUT_S, STICKY_COOKIE, Access
 from runtime.proxy.haproxy import find_program
-from runtime.proxy.htpasswd import users_of
+from runtime.proxy.htpasswd import parse_users
 from tests.runtime.proxy.test_config import compiled, target
 from tests.support.addresses import free_addresses
 from tests.support.certificates import self_signed
@@ -108,7 +108,7 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         folder=folder,
         addresses=(own,),
         served={shop.name: "own.pem", targets[-2].name: "own.pem"},
-        access={staff.name: Access(users_of(_USERS))},
+        access={staff.name: Access(parse_users(_USERS))},
         trusted_proxies=("127.0.0.9",),
     )
     for name, content in config.files.items():

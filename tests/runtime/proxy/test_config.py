@@ -13,15 +13,15 @@ from msgspec.structs import replace
 
 from consensus.model.http_route import HttpRoute, Redirect
 from consensus.model.service import Strategy
-from runtime.network.policy_check import Clients
+from runtime.network.policy_check import AllowedClients
 from runtime.network.routes import Backend
-from runtime.proxy.config import Access, Config, Listening, Surroundings, compile_config
-from runtime.proxy.encoding import literal, quoted
+from runtime.proxy.config import Access, Config, ListenSettings, NodeEnvironment, compile_config
+from runtime.proxy.encoding import quote_format_literal, quote_word
 from runtime.proxy.forward_auth import name_backend
 from runtime.proxy.haproxy import find_program
-from runtime.proxy.htpasswd import User, users_of
+from runtime.proxy.htpasswd import User, parse_users
 from runtime.proxy.login import NO_LOGINS, Logins
-from runtime.proxy.plan import Replica, RouteTarget, app_of, differ_in_servers_only
+from runtime.proxy.plan import Replica, RouteTarget, differ_in_servers_only, parse_target_app
 
 _PRINTABLE = st.text(
     st.characters(min_codepoint=32, blacklist_characters="\x7f", blacklist_categories=("Cs",)), min_size=1
@@ -47,7 +47,7 @@ def compiled(
     access: dict[str, Access] | None = None,
     served: dict[str, str] | None = None,
     trusted_proxies: tuple[str, ...] = (),
-    clients: dict[str, Clients] | None = None,
+    clients: dict[str, AllowedClients] | None = None,
     logins: Logins = NO_LOGINS,
     max_connections: int = 100,
 ) -> Config:
@@ -55,14 +55,14 @@ def compiled(
     backends |= {name_backend(each): each.verifier.backends for each in targets if each.verifier}
     return compile_config(
         targets,
-        listening=Listening(
+        listening=ListenSettings(
             addresses=addresses,
             http_port=8001,
             https_port=8002,
             public_https_port=8002,
             trusted_proxies=trusted_proxies,
         ),
-        surroundings=Surroundings(folder=folder, api="http://127.0.0.1:4483", max_connections=max_connections),
+        surroundings=NodeEnvironment(folder=folder, api="http://127.0.0.1:4483", max_connections=max_connections),
         served=served or {},
         access=access or {},
         addresses={name: {b.task_id: f"{b.address}:{b.port}" for b in each} for name, each in backends.items()},
@@ -102,20 +102,20 @@ def words(line: str) -> list[str]:
 @pytest.mark.slow
 @given(_PRINTABLE, _PRINTABLE)
 def test_a_text_of_a_user_is_one_word(first: str, second: str) -> None:
-    assert words(f"a {quoted(first)} {quoted(second)} b") == ["a", first, second, "b"]
+    assert words(f"a {quote_word(first)} {quote_word(second)} b") == ["a", first, second, "b"]
 
 
 @pytest.mark.slow
 @given(st.text())
 def test_a_text_never_ends_a_line(text: str) -> None:
     with suppress(ValueError):
-        assert "\n" not in quoted(text)
+        assert "\n" not in quote_word(text)
 
 
 @pytest.mark.slow
 @given(_PRINTABLE)
 def test_a_literal_has_no_formats(text: str) -> None:
-    assert "%" not in literal(text).replace("%%", "")
+    assert "%" not in quote_format_literal(text).replace("%%", "")
 
 
 @pytest.mark.slow
@@ -133,7 +133,7 @@ def test_users_and_paths_add_no_lines(name: str, path: str) -> None:
 
 @pytest.mark.haproxy
 def test_haproxy_accepts_all_options(tmp_path: Path) -> None:
-    users = Access(users_of(f'ann:{_HASH}\nbob:$apr1$x$y\n# a comment\n\nb o\'b "$PATH" #:{_HASH}\r\n'.encode()))
+    users = Access(parse_users(f'ann:{_HASH}\nbob:$apr1$x$y\n# a comment\n\nb o\'b "$PATH" #:{_HASH}\r\n'.encode()))
     targets = [
         target(
             path="/all", basic_auth="u", allow_from=("10.0.0.0/8",) * 120, max_body="10M", strip_path=True, sticky=True
@@ -148,7 +148,7 @@ def test_haproxy_accepts_all_options(tmp_path: Path) -> None:
         target(domain="c.example.com", basic_auth="missing"),
     ]
     access = {targets[0].name: users, targets[-1].name: Access(problem="there is no secret 'missing'")}
-    clients = {targets[0].name: Clients(frozenset({"10.0.0.0/8"}), frozenset({"10.1.2.3"}))}
+    clients = {targets[0].name: AllowedClients(frozenset({"10.0.0.0/8"}), frozenset({"10.1.2.3"}))}
     proxies = ("10.0.0.0/8", "fd00::/8")
     config = compiled(
         *targets,
@@ -221,8 +221,8 @@ def test_names_of_targets_name_the_app() -> None:
     shop = RouteTarget(
         app="shop/web", namespace="shop", route=HttpRoute(domain="a.example.com"), strategy="", replicas=()
     )
-    assert app_of(shop.name) == ("shop", "web")
-    assert app_of("no-route") is None
+    assert parse_target_app(shop.name) == ("shop", "web")
+    assert parse_target_app("no-route") is None
 
 
 def test_large_weights_fit() -> None:
@@ -245,7 +245,7 @@ def test_large_weights_fit() -> None:
 )
 def test_wrong_files_of_users(content: bytes, problem: str) -> None:
     with pytest.raises(ValueError, match=problem) as raised:
-        users_of(content)
+        parse_users(content)
     assert "secret" not in str(raised.value)
 
 

@@ -98,7 +98,7 @@ async def count_workers(net):
 @pytest.fixture
 def quick(monkeypatch):
     monkeypatch.setattr(driver, "RELOAD_PAUSE_S", 0.0)
-    monkeypatch.setattr(old_workers, "LOOK_S", 0.1)
+    monkeypatch.setattr(old_workers, "POLL_S", 0.1)
     monkeypatch.setattr(old_workers, "OLD_GUARDS_S", 0)
 
 

@@ -120,7 +120,9 @@ class Proxies:
             gate=lambda stream: self.gate(stream),
         )
         nodes = Nodes(node_id, self.peers.channel(node_id), lambda: 0)
-        self.drains[node_id] = RequestDrain(nodes, lambda: self.cluster.fsm.state, driver.find_busy, driver.may_choose)
+        self.drains[node_id] = RequestDrain(
+            nodes, lambda: self.cluster.fsm.state, driver.find_busy, driver.may_route_to
+        )
 
         async def run() -> None:
             with trio.CancelScope() as self._scopes[node_id]:

@@ -211,7 +211,7 @@ async def test_a_response_outlasts_the_daemon_and_tells_its_age(tmp_path):
 
 
 async def test_the_waiting_responses_of_a_namespace_are_limited(tmp_path, monkeypatch):
-    monkeypatch.setattr(gate, "MOST_WAITING", 1)
+    monkeypatch.setattr(gate, "MAX_WAITING", 1)
     async with open_shop(tmp_path) as shop:
         first, app = await shop.write()
         await app.send_all(WHOLE)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from runtime.proxy.figures import RequestFigures, Requests, Totals
+from runtime.proxy.figures import RequestCounts, RequestMetricsCollector, Totals
 from runtime.proxy.haproxy import Processes
 
 _HEAD = "# pxname,svname,bin,bout,hrsp_1xx,hrsp_2xx,hrsp_3xx,hrsp_4xx,hrsp_5xx,rtime,\n"
@@ -35,13 +35,15 @@ class FakeHaproxy:
 
 async def test_requests_count_once_over_reloads() -> None:
     haproxy: Any = FakeHaproxy()
-    figures = RequestFigures(haproxy)
+    figures = RequestMetricsCollector(haproxy)
     web, other, blog = "default:web:0a", "default:web:0b:plain", "shop:blog:0c"
     assert await figures.read() == Totals()
     haproxy.counts = {7: {web: (10, 0), other: (1, 1), "no-route": (5, 0)}}
     totals = await figures.read()
-    assert totals.apps == {("default", "web"): Requests(answers=(0, 11, 0, 0, 1), response_s=3.0, received_bytes=11)}
-    assert totals.replicas == {"web.1": Requests(answers=(0, 11, 0, 0, 0), response_s=1.375, received_bytes=11)}
+    assert totals.apps == {
+        ("default", "web"): RequestCounts(answers=(0, 11, 0, 0, 1), response_s=3.0, received_bytes=11)
+    }
+    assert totals.replicas == {"web.1": RequestCounts(answers=(0, 11, 0, 0, 0), response_s=1.375, received_bytes=11)}
     # A reload: the old worker finishes its requests, then ends.
     haproxy.counts = {7: {web: (12, 0), other: (1, 1)}, 8: {web: (3, 0), blog: (1, 0)}}
     totals = await figures.read()
@@ -59,7 +61,7 @@ async def test_requests_count_once_over_reloads() -> None:
 async def test_a_worker_that_ends_meanwhile_changes_no_count(answer: str) -> None:
     haproxy: Any = FakeHaproxy()
     haproxy.counts = {7: {"default:web:0a": (10, 0)}, 8: {"default:web:0a": (0, 0)}}
-    figures = RequestFigures(haproxy)
+    figures = RequestMetricsCollector(haproxy)
     await figures.read()
     haproxy.counts = {7: {"default:web:0a": (12, 0)}, 8: {"default:web:0a": (1, 0)}}
     haproxy.wrong = {7: answer}
@@ -71,7 +73,7 @@ async def test_a_worker_that_ends_meanwhile_changes_no_count(answer: str) -> Non
 async def test_requests_before_the_daemon_do_not_count() -> None:
     haproxy: Any = FakeHaproxy()
     haproxy.counts = {7: {"default:web:0a": (1000, 0)}}
-    figures = RequestFigures(haproxy)
+    figures = RequestMetricsCollector(haproxy)
     assert [total.count for total in (await figures.read()).apps.values()] == [0]
     haproxy.counts = {7: {"default:web:0a": (1001, 0)}}
     assert [total.count for total in (await figures.read()).apps.values()] == [1]

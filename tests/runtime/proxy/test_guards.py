@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from consensus.model.http_route import Redirect
 from runtime.proxy.config import Access
 from runtime.proxy.haproxy import SHARED_POOLS, find_program
-from runtime.proxy.htpasswd import users_of
+from runtime.proxy.htpasswd import parse_users
 from tests.runtime.proxy.test_answers import _USERS, HTTP, HTTPS
 from tests.runtime.proxy.test_config import compiled, target
 from tests.support.addresses import free_addresses, free_port
@@ -109,7 +109,7 @@ def site(tmp_path_factory):
                         {"path": "/v1", "strip_path": True},
                     )
                 ]
-        access = {each.name: Access(users_of(_USERS)) for each in targets if each.route.basic_auth}
+        access = {each.name: Access(parse_users(_USERS)) for each in targets if each.route.basic_auth}
         with proxy(folder, targets, access=access, served={each.name: "own.pem" for each in targets}) as address:
             yield address, sorted({each.route.domain.replace("*", "www") for each in targets})
 

@@ -10,7 +10,7 @@ from consensus.model.http_route import HttpRoute
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.queries.endpoints import is_endpoint
-from runtime.proxy.drain import choose_bound_s
+from runtime.proxy.drain import choose_drain_timeout_s
 from runtime.proxy.plan import Hold, TargetTable
 from tests.consensus.making import running, spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
@@ -102,7 +102,7 @@ def test_a_database_stays_reachable_while_it_waits_for_open_requests():
     stack = Stack("db")
     feed = stack.feed
     stack.remove()
-    assert choose_bound_s(feed.state, stack.task) == 10
+    assert choose_drain_timeout_s(feed.state, stack.task) == 10
     for state in (TaskState.RUNNING, TaskState.STOPPING, TaskState.STOPPED):
         feed.report(replace(running(), state=state), stack.task)
         assert is_endpoint(feed.state, feed.state.tasks[stack.task], "db") is not state.terminal

@@ -24,7 +24,7 @@ from consensus.model.http_route import NO_TIMEOUT
 from consensus.model.route_login import RouteLogin
 from consensus.model.task import Health
 from runtime.proxy import assembly, drain, driver, holding
-from runtime.proxy.config import Surroundings
+from runtime.proxy.config import NodeEnvironment
 from runtime.proxy.gate import ResponseGate
 from runtime.proxy.plan import Hold
 from runtime.proxy.workers import list_streams
@@ -247,7 +247,7 @@ async def test_a_durable_route_loses_no_request_on_an_idle_connection_to_a_lost_
             stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
     # As with an overlay. Routes through relays repeat reads in any case.
-    monkeypatch.setattr(assembly, "Surroundings", lambda **fields: Surroundings(**fields | {"relayed": False}))
+    monkeypatch.setattr(assembly, "NodeEnvironment", lambda **fields: NodeEnvironment(**fields | {"relayed": False}))
     async with open_net() as net:
         is_noticed, net.gate = trio.Event(), ResponseGate(confirm).serve
         (listener,) = await trio.open_tcp_listeners(0, host=net.container_address)

@@ -304,7 +304,7 @@ async def wait(predicate, what):
 
 
 async def test_access_ends_without_a_reload_also_for_open_websockets(tmp_path, monkeypatch):
-    monkeypatch.setattr(login_streams, "LOOK_S", 0.1)
+    monkeypatch.setattr(login_streams, "POLL_S", 0.1)
     async with proxies(tmp_path) as net:
         fsm, do, address, port = net.cluster.fsm, net.cluster.do, net.addresses["n1"], net.ports.https_port
         api = Setting(key="domains.api", value="hive.test", set_at_s=0.0)

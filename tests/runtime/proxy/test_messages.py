@@ -21,7 +21,7 @@ from h2.exceptions import ProtocolError
 from consensus.model.http_route import NO_TIMEOUT
 from runtime.proxy.config import Access
 from runtime.proxy.haproxy import find_program
-from runtime.proxy.htpasswd import users_of
+from runtime.proxy.htpasswd import parse_users
 from tests.runtime.proxy.test_answers import _USERS, HOST, HTTP, HTTPS
 from tests.runtime.proxy.test_config import target
 from tests.runtime.proxy.test_guards import proxy, started
@@ -102,7 +102,7 @@ def ours(replica, folder):
     targets = [target(timeout=NO_TIMEOUT, **common), target(path="/hasty", timeout="1s", **common), staff]
     targets.append(target(path="/usual", **common))
     targets += [target(path=f"/gzip{path}", compress=True, timeout=limit, **common) for path, limit in TIMEOUTS.items()]
-    served, access = {each.name: "own.pem" for each in targets}, {staff.name: Access(users_of(_USERS))}
+    served, access = {each.name: "own.pem" for each in targets}, {staff.name: Access(parse_users(_USERS))}
     with proxy(folder, targets, served=served, access=access, trusted_proxies=(BALANCER,)) as address:
         yield address
 

@@ -19,13 +19,13 @@ def live(duration_s, *, rate, of_visitors, of_probe, seed=0):
         if ends_bucket := now_s % BUCKET_S == 0:
             times_s = [now_s - rng.random() * BUCKET_S for _ in range(int(rate * BUCKET_S + rng.random()))]
             errors = sum(rng.random() < of_visitors(at_s) for at_s in times_s)
-            watch.note_visitors(len(times_s), errors, ends_bucket=True)
+            watch.record_responses(len(times_s), errors, ends_bucket=True)
         is_suspect = watch.verdict is not None and not watch.verdict.is_lasting
         if probe is None and (ends_bucket or (is_suspect and now_s - probed_s >= RECHECK_S)):
             probed_s, (status, took_s) = now_s, of_probe(now_s, rng)
             probe = Probe(status, now_s, now_s + took_s)
         if probe is not None and probe.ended_s < now_s + 1:
-            watch.note_probe(probe)
+            watch.record_probe(probe)
             probe = None
         yield now_s, watch.verdict
 

@@ -17,10 +17,10 @@ from consensus.model.node import NodeStatus
 from consensus.replica.proposer import LocalProposer
 from runtime.registry.blobs import Blobs
 from runtime.registry.content import Content
-from runtime.registry.digests import digest_of
+from runtime.registry.digests import compute_digest
 from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST
 from runtime.registry.server import ContentServer
-from runtime.registry.upkeep import RegistryUpkeep
+from runtime.registry.upkeep import RegistryMaintenance
 from tests.consensus.making import founded_machine
 from tests.runtime.local_cluster import FACTS
 from tests.runtime.peer_net import PeerNet
@@ -41,7 +41,7 @@ def index_of(*parts: Part) -> bytes:
 
 
 def part_of(data: bytes, media_type: str = OCI_MANIFEST) -> Part:
-    return {"mediaType": media_type, "digest": digest_of(data), "size": len(data)}
+    return {"mediaType": media_type, "digest": compute_digest(data), "size": len(data)}
 
 
 class RegistryNode:
@@ -61,7 +61,7 @@ class RegistryNode:
         )
         self.content.blobs = Blobs(folder / name, lambda: self.min_free)  # Whatever the disk of this machine has left.
         ContentServer(self.content).serve(cluster.net.channel(name).nodes)
-        self.upkeep = RegistryUpkeep(
+        self.upkeep = RegistryMaintenance(
             name, cluster.fsm, cluster.proposer, self.content, trio.lowlevel.checkpoint, now_s=cluster.now_s
         )
 
@@ -75,7 +75,7 @@ class RegistryNode:
 
         blob = await self.content.begin(namespace, "web")
         await blob.write(pieces())
-        await self.content.commit(namespace, blob, digest_of(data))
+        await self.content.commit(namespace, blob, compute_digest(data))
         return part_of(data, media_type)
 
     async def publish(self, data: bytes, tag: str | None, *, image: str = "web", namespace: str = "shop") -> str:
@@ -83,7 +83,7 @@ class RegistryNode:
 
     async def push(self, image: str, layer: bytes) -> str:
         """Push an image with one layer as `image`:1 of namespace shop. Returns its digest."""
-        config = await self.upload(json.dumps({"architecture": "amd64", "of": digest_of(layer)}).encode())
+        config = await self.upload(json.dumps({"architecture": "amd64", "of": compute_digest(layer)}).encode())
         return await self.publish(manifest_of(config, [await self.upload(layer)]), "1", image=image)
 
 
@@ -114,11 +114,11 @@ class Registries:
         now = self.fsm.state.nodes[name].status
         await self.proposer.propose(SetNodeStatus(node_id=name, expected=now, status=status))
 
-    async def look(self) -> None:
+    async def check_once(self) -> None:
         """Let all nodes that can be reached do what is due."""
         for name, node in self.nodes.items():
             if name not in self.net.unreachable:
-                await node.upkeep.look()
+                await node.upkeep.check_once()
 
     def image(self, name: str) -> ClusterImage:
         """The row of an image of namespace shop, such as ``web:1``."""

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from runtime.registry.blobs import Blobs, DiskTooFull
-from runtime.registry.digests import BlobError, WrongDigest, digest_of
+from runtime.registry.digests import BlobError, WrongDigest, compute_digest
 
 
 def _files(folder: Path) -> list[str]:
@@ -22,15 +22,15 @@ def test_a_blob_gets_its_name_only_with_the_right_digest(tmp_path: Path) -> None
     upload = blobs.begin()
     for start in range(0, len(data), 700):
         upload.write(data[start : start + 700])
-    assert blobs.size(digest_of(data)) is None
-    upload.commit(digest_of(data))
-    assert blobs.read(digest_of(data)) == data
+    assert blobs.size(compute_digest(data)) is None
+    upload.commit(compute_digest(data))
+    assert blobs.read(compute_digest(data)) == data
     wrong = blobs.begin()
     wrong.write(b"other")
     with pytest.raises(WrongDigest, match="expected data with the digest"):
-        wrong.commit(digest_of(data))
-    assert blobs.read(digest_of(data)) == data
-    assert _files(tmp_path) == [digest_of(data).removeprefix("sha256:")]
+        wrong.commit(compute_digest(data))
+    assert blobs.read(compute_digest(data)) == data
+    assert _files(tmp_path) == [compute_digest(data).removeprefix("sha256:")]
 
 
 @pytest.mark.parametrize("name", ["", "sha256:", "sha256:../../../etc/passwd", "md5:" + "0" * 32, "sha256:" + "A" * 64])
@@ -46,7 +46,7 @@ def test_a_disk_without_room_is_refused_before_anything_is_written(tmp_path: Pat
     share = 0.9999
     with pytest.raises(DiskTooFull, match=r"images\.min_free"):
         blobs.begin()
-    assert _files(tmp_path) == [digest_of(b"before").removeprefix("sha256:")]
+    assert _files(tmp_path) == [compute_digest(b"before").removeprefix("sha256:")]
 
 
 def test_old_uploads_and_unneeded_blobs_are_removed(tmp_path: Path) -> None:

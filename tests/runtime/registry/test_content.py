@@ -12,9 +12,9 @@ import trio
 
 from consensus.commands import ForgetImages, RemoveImageName
 from runtime.peers.errors import PeerRefusal
-from runtime.registry.collection import KEPT_S
+from runtime.registry.collection import REPLACED_RETENTION_S
 from runtime.registry.content import ImageRefused
-from runtime.registry.digests import digest_of
+from runtime.registry.digests import compute_digest
 from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST
 from runtime.registry.reading import READ_SMALL, SMALL_BYTES
 from tests.runtime.registry.registries import NAMES, Registries, index_of, manifest_of, part_of
@@ -48,7 +48,7 @@ async def test_a_layer_that_was_there_at_the_begin_of_a_push_is_there_at_its_end
     """The only image with the layer may be forgotten meanwhile, wherever it is."""
     node = cluster.nodes[name]
     digest = await cluster.nodes["n1"].push("old", b"layer")
-    assert await node.content.size("shop", digest_of(b"layer")) == 5
+    assert await node.content.size("shop", compute_digest(b"layer")) == 5
     await cluster.proposer.propose(RemoveImageName(namespace="shop", image="old:1"))
     await cluster.proposer.propose(ForgetImages(digests={"shop/old:1": [digest]}))
     assert "shop/old:1" not in cluster.fsm.state.cluster_images
@@ -66,24 +66,24 @@ async def test_a_manifest_without_a_tag_is_there_for_an_index(cluster: Registrie
     assert cluster.fsm.state.find_held_image("web", "shop") is None, "it has no name"
     assert other.content.tags("shop", "web") == []
     cluster.later_s += DAY_S / 2
-    await cluster.look()
+    await cluster.check_once()
     await other.publish(index_of(part_of(manifest)), "1")
     current = cluster.image("web:1").current
     assert current is not None
     assert current.architectures == ["arm64"]
-    assert digest_of(b"layer") in current.blobs
-    await cluster.look()
+    assert compute_digest(b"layer") in current.blobs
+    await cluster.check_once()
     assert list(cluster.fsm.state.cluster_images) == ["shop/web:1"], "the index keeps what belongs to it"
 
 
 async def test_a_manifest_that_nothing_uses_goes_after_a_day(cluster: Registries) -> None:
     node = cluster.nodes["n1"]
     await node.publish(manifest_of(await node.upload(CONFIG)), None)
-    cluster.later_s += KEPT_S
-    await cluster.look()
+    cluster.later_s += REPLACED_RETENTION_S
+    await cluster.check_once()
     assert cluster.fsm.state.cluster_images
     cluster.later_s += DAY_S
-    await cluster.look()
+    await cluster.check_once()
     assert not cluster.fsm.state.cluster_images
 
 
@@ -139,7 +139,7 @@ async def test_small_blobs_need_no_stream_unless_their_node_is_older(
     if is_older:
         for holder in cluster.holders("web:1"):
             cluster.net.channel(holder).serve(READ_SMALL.name, Mock(side_effect=PeerRefusal("unknown_service", "")))
-    async with cluster.nodes[name].content.open("shop", digest_of(layer), offset) as blob:
+    async with cluster.nodes[name].content.open("shop", compute_digest(layer), offset) as blob:
         assert (blob.size, b"".join([piece async for piece in blob.pieces])) == (size, layer[offset:])
     assert opened.call_count == (is_older or size > SMALL_BYTES)
 
@@ -149,7 +149,7 @@ async def test_a_small_blob_comes_from_the_holder_that_is_left(cluster: Registri
     digest = await cluster.nodes["n1"].push("web", b"layer")
     holders = cluster.holders("web:1")
     (name,) = set(NAMES) - set(holders)
-    cluster.nodes[holders[which]].content.blobs.remove([digest_of(b"layer")])
-    assert await cluster.nodes[name].content.size("shop", digest_of(b"layer")) == 5
+    cluster.nodes[holders[which]].content.blobs.remove([compute_digest(b"layer")])
+    assert await cluster.nodes[name].content.size("shop", compute_digest(b"layer")) == 5
     cluster.net.unreachable.add(holders[which])
-    assert digest_of(await cluster.nodes[name].content.manifest("shop", digest)) == digest
+    assert compute_digest(await cluster.nodes[name].content.manifest("shop", digest)) == digest

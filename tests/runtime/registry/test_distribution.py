@@ -14,10 +14,10 @@ from trio.testing import MockClock
 
 from runtime.registry.blobs import Blobs
 from runtime.registry.content import Content
-from runtime.registry.digests import digest_of
+from runtime.registry.digests import compute_digest
 from runtime.registry.distribution import UPLOAD_IDLE_S, Distribution
-from runtime.registry.messages import RegistryAnswer, RegistryCaller, RegistryRequest
-from runtime.registry.upkeep import RegistryUpkeep
+from runtime.registry.messages import RegistryCaller, RegistryRequest, RegistryResponse
+from runtime.registry.upkeep import RegistryMaintenance
 from tests.consensus.making import founded_machine
 from tests.runtime.peer_net import PeerNet
 from tests.support.waiting import wait_until_async
@@ -41,7 +41,7 @@ def distribution(content: Content) -> Distribution:
     return Distribution(content)
 
 
-async def _ask(distribution: Distribution, method: str, path: str, body: bytes = b"", **query: str) -> RegistryAnswer:
+async def _ask(distribution: Distribution, method: str, path: str, body: bytes = b"", **query: str) -> RegistryResponse:
     async def pieces() -> AsyncIterator[bytes]:
         yield body
 
@@ -49,7 +49,7 @@ async def _ask(distribution: Distribution, method: str, path: str, body: bytes =
     return await distribution.answer(request, CALLER)
 
 
-def _code(answer: RegistryAnswer) -> str:
+def _code(answer: RegistryResponse) -> str:
     assert isinstance(answer.body, bytes)
     return str(json.loads(answer.body)["errors"][0]["code"])
 
@@ -79,11 +79,11 @@ async def test_idle_uploads_end_by_themselves(distribution: Distribution, clock:
 async def test_the_first_blobs_of_a_slow_push_wait_for_its_manifest(
     content: Content, distribution: Distribution
 ) -> None:
-    assert (await _ask(distribution, "POST", UPLOADS, b"first", digest=digest_of(b"first"))).status == 201
+    assert (await _ask(distribution, "POST", UPLOADS, b"first", digest=compute_digest(b"first"))).status == 201
     unused: Any = None
     later_s = time.time() + 20 * 3600
-    await RegistryUpkeep("n1", founded_machine(), unused, content, unused, now_s=lambda: later_s).collect()
-    assert content.blobs.size(digest_of(b"first")) == 5
+    await RegistryMaintenance("n1", founded_machine(), unused, content, unused, now_s=lambda: later_s).collect()
+    assert content.blobs.size(compute_digest(b"first")) == 5
 
 
 async def test_a_registry_without_referrers_is_no_missing_repository(distribution: Distribution) -> None:
@@ -91,13 +91,13 @@ async def test_a_registry_without_referrers_is_no_missing_repository(distributio
 
     Source: OCI distribution specification 1.1, "Unavailable Referrers API".
     """
-    answer = await _ask(distribution, "GET", f"/v2/shop/web/referrers/{digest_of(b'')}")
+    answer = await _ask(distribution, "GET", f"/v2/shop/web/referrers/{compute_digest(b'')}")
     assert (answer.status, _code(answer)) == (404, "UNSUPPORTED")
 
 
 async def test_a_blob_that_is_no_manifest_is_no_image(distribution: Distribution) -> None:
     """Users take the id of an image, which is the digest of its configuration, for the image's digest."""
     config = json.dumps({"architecture": "amd64"}).encode()
-    assert (await _ask(distribution, "POST", UPLOADS, config, digest=digest_of(config))).status == 201
-    answer = await _ask(distribution, "GET", f"/v2/shop/web/manifests/{digest_of(config)}")
+    assert (await _ask(distribution, "POST", UPLOADS, config, digest=compute_digest(config))).status == 201
+    answer = await _ask(distribution, "GET", f"/v2/shop/web/manifests/{compute_digest(config)}")
     assert (answer.status, _code(answer)) == (404, "MANIFEST_UNKNOWN")

@@ -17,12 +17,12 @@ import trio.testing
 
 from runtime.registry.blobs import Blobs
 from runtime.registry.content import Content
-from runtime.registry.digests import digest_of
+from runtime.registry.digests import compute_digest
 from runtime.registry.distribution import Distribution
-from runtime.registry.door import Door
+from runtime.registry.door import RegistryListener
 from runtime.registry.http import serve_connection
 from runtime.registry.incoming import IncomingBlob
-from runtime.registry.messages import RegistryAnswer, RegistryRequest, refusal
+from runtime.registry.messages import RegistryRequest, RegistryResponse, error_response
 from runtime.registry.reading import BlobUnavailable, LocalFile
 from tests.consensus.making import founded_machine
 from tests.runtime.peer_net import PeerNet
@@ -35,8 +35,8 @@ async def test_clients_that_try_tls_first_learn_that_this_is_http(nursery: trio.
     """As Docker with images in containerd does, which then goes on with HTTP."""
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
-    async def answer(request: RegistryRequest) -> RegistryAnswer:
-        return refusal(404, "NAME_UNKNOWN", "no")
+    async def answer(request: RegistryRequest) -> RegistryResponse:
+        return error_response(404, "NAME_UNKNOWN", "no")
 
     nursery.start_soon(trio.serve_listeners, partial(serve_connection, handler=answer), listeners)
     async with await trio.testing.open_stream_to_socket_listener(listeners[0]) as client:
@@ -48,8 +48,8 @@ async def test_a_body_that_breaks_off_ends_only_its_connection(nursery: trio.Nur
     """As when all nodes that have a blob are lost while an engine pulls it."""
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
-    async def answer(request: RegistryRequest) -> RegistryAnswer:
-        return RegistryAnswer(status=200, headers={"Content-Length": "9"}, body=body(request.path))
+    async def answer(request: RegistryRequest) -> RegistryResponse:
+        return RegistryResponse(status=200, headers={"Content-Length": "9"}, body=body(request.path))
 
     @asynccontextmanager
     async def body(path: str) -> AsyncIterator[AsyncIterator[bytes]]:
@@ -75,9 +75,9 @@ async def test_files_are_sent_from_their_position_on(nursery: trio.Nursery, tmp_
     (tmp_path / "blob").write_bytes(data)
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
-    async def answer(request: RegistryRequest) -> RegistryAnswer:
+    async def answer(request: RegistryRequest) -> RegistryResponse:
         first = int(request.path[1:])
-        return RegistryAnswer(status=200, headers={"Content-Length": str(len(data) - first)}, body=body(first))
+        return RegistryResponse(status=200, headers={"Content-Length": str(len(data) - first)}, body=body(first))
 
     @asynccontextmanager
     async def body(first: int) -> AsyncIterator[AsyncIterator[bytes]]:
@@ -98,17 +98,17 @@ async def test_large_uploads_arrive_whole_or_are_refused(nursery: trio.Nursery, 
     data, blobs, broken = os.urandom(3_500_000), Blobs(tmp_path, lambda: 0.0), trio.Event()
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
-    async def answer(request: RegistryRequest) -> RegistryAnswer:
+    async def answer(request: RegistryRequest) -> RegistryResponse:
         blob = IncomingBlob(blobs.begin(), None)
         try:
             await blob.write(request.body)
-            await blob.commit(digest_of(data))
+            await blob.commit(compute_digest(data))
         except OSError:
             broken.set()
             raise
         finally:
             await blob.discard()
-        return refusal(404, "NAME_UNKNOWN", "stored")
+        return error_response(404, "NAME_UNKNOWN", "stored")
 
     def chunk(part: bytes) -> bytes:
         return b"%x\r\n%b\r\n" % (len(part), part)
@@ -127,7 +127,7 @@ async def test_large_uploads_arrive_whole_or_are_refused(nursery: trio.Nursery, 
         async with await trio.testing.open_stream_to_socket_listener(listeners[0]) as client:
             await client.send_all(head % 4 + whole[:2_000_000])
         await broken.wait()
-    assert blobs.read(digest_of(data)) == data
+    assert blobs.read(compute_digest(data)) == data
 
 
 async def test_only_logins_of_users_are_passed_on(nursery: trio.Nursery, tmp_path: Path) -> None:
@@ -137,12 +137,12 @@ async def test_only_logins_of_users_are_passed_on(nursery: trio.Nursery, tmp_pat
         folder=tmp_path, fsm=founded_machine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes
     )
     address, asked = free_addresses(1, (PORT,))[0], list[str]()
-    door = Door(Distribution(content), bind=address, port=PORT)
+    door = RegistryListener(Distribution(content), bind=address, port=PORT)
     await nursery.start(door.run)
 
-    async def answer_user(request: RegistryRequest, address: str) -> RegistryAnswer:
+    async def answer_user(request: RegistryRequest, address: str) -> RegistryResponse:
         asked.append(request.headers["authorization"])
-        return refusal(403, "DENIED", "no")
+        return error_response(403, "DENIED", "no")
 
     door.answer_user = answer_user
     async with httpx2.AsyncClient(base_url=f"http://{door.address}", trust_env=False) as client:

@@ -13,13 +13,13 @@ import trio
 
 from runtime.registry import incoming
 from runtime.registry.blobs import Blobs
-from runtime.registry.digests import WrongDigest, digest_of
-from runtime.registry.incoming import PIECE_BYTES, WRITE_SERVICE, IncomingBlob, receive_copy
+from runtime.registry.digests import WrongDigest, compute_digest
+from runtime.registry.incoming import CHUNK_BYTES, WRITE_SERVICE, IncomingBlob, receive_copy
 from tests.runtime.peer_net import PeerNet
 from tests.runtime.registry.frozen import frozen_stream
 from tests.support.waiting import wait_until_async
 
-DATA = os.urandom(3 * PIECE_BYTES + 100)
+DATA = os.urandom(3 * CHUNK_BYTES + 100)
 
 
 class Nodes:
@@ -40,7 +40,7 @@ class Nodes:
 
     async def files_there(self) -> list[Path]:
         await wait_until_async(self._is_quiet, 60, "the end of all streams")
-        return [path for path in (self.there.path(digest_of(b"")).parents[1]).rglob("*") if path.is_file()]
+        return [path for path in (self.there.path(compute_digest(b"")).parents[1]).rglob("*") if path.is_file()]
 
 
 async def _pieces(data: bytes) -> AsyncIterator[bytes]:
@@ -52,11 +52,11 @@ async def test_both_nodes_store_it(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         nodes = Nodes(tmp_path, nursery)
         blob = nodes.begin()
-        await blob.write(_pieces(DATA[:PIECE_BYTES]))
-        await blob.write(_pieces(DATA[PIECE_BYTES:]))
+        await blob.write(_pieces(DATA[:CHUNK_BYTES]))
+        await blob.write(_pieces(DATA[CHUNK_BYTES:]))
         assert blob.size == len(DATA)
-        await blob.commit(digest_of(DATA))
-        assert nodes.here.read(digest_of(DATA)) == nodes.there.read(digest_of(DATA)) == DATA
+        await blob.commit(compute_digest(DATA))
+        assert nodes.here.read(compute_digest(DATA)) == nodes.there.read(compute_digest(DATA)) == DATA
 
 
 async def test_a_wrong_digest_is_refused_and_an_unfinished_upload_leaves_nothing(tmp_path: Path) -> None:
@@ -65,7 +65,7 @@ async def test_a_wrong_digest_is_refused_and_an_unfinished_upload_leaves_nothing
         blob = nodes.begin()
         await blob.write(_pieces(DATA))
         with pytest.raises(WrongDigest):
-            await blob.commit(digest_of(b"other"))
+            await blob.commit(compute_digest(b"other"))
         await blob.discard()
         unfinished = nodes.begin()
         await unfinished.write(_pieces(DATA))
@@ -79,8 +79,8 @@ async def test_without_the_second_node_it_is_stored_here(tmp_path: Path) -> None
         nodes.net.unreachable.add("there")
         blob = nodes.begin()
         await blob.write(_pieces(DATA))
-        await blob.commit(digest_of(DATA))
-        assert nodes.here.read(digest_of(DATA)) == DATA
+        await blob.commit(compute_digest(DATA))
+        assert nodes.here.read(compute_digest(DATA)) == DATA
         assert await nodes.files_there() == []
 
 
@@ -94,8 +94,8 @@ async def test_a_second_node_that_fails_is_given_up(tmp_path: Path) -> None:
         nodes.net.channel("there").serve_stream(WRITE_SERVICE, fail)
         blob = nodes.begin()
         await blob.write(_pieces(DATA))
-        await blob.commit(digest_of(DATA))
-        assert nodes.here.read(digest_of(DATA)) == DATA
+        await blob.commit(compute_digest(DATA))
+        assert nodes.here.read(compute_digest(DATA)) == DATA
 
 
 async def test_an_upload_goes_on_without_a_second_node_that_freezes(
@@ -106,8 +106,8 @@ async def test_an_upload_goes_on_without_a_second_node_that_freezes(
     blob = IncomingBlob(blobs.begin(), frozen_stream)
     with trio.fail_after(60):
         await blob.write(_pieces(DATA))
-        await blob.commit(digest_of(DATA))
-    assert blobs.read(digest_of(DATA)) == DATA
+        await blob.commit(compute_digest(DATA))
+    assert blobs.read(compute_digest(DATA)) == DATA
 
 
 async def test_an_upload_ends_without_the_answer_of_a_second_node_that_freezes(
@@ -126,6 +126,6 @@ async def test_an_upload_ends_without_the_answer_of_a_second_node_that_freezes(
         blob = nodes.begin()
         with trio.fail_after(60):
             await blob.write(_pieces(DATA))
-            await blob.commit(digest_of(DATA))
-        assert nodes.here.read(digest_of(DATA)) == DATA
+            await blob.commit(compute_digest(DATA))
+        assert nodes.here.read(compute_digest(DATA)) == DATA
         nursery.cancel_scope.cancel()

@@ -13,11 +13,11 @@ from consensus.replica.state_machine import StateMachine
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineError, ImagePullFailed
-from runtime.registry.blobs import SPARED_S
-from runtime.registry.collection import KEPT_S, LOST_S
+from runtime.registry.blobs import GRACE_PERIOD_S
+from runtime.registry.collection import LOST_NODE_GRACE_S, REPLACED_RETENTION_S
 from runtime.registry.distribution import Distribution
-from runtime.registry.door import Door
-from runtime.registry.paths import name_at
+from runtime.registry.door import RegistryListener
+from runtime.registry.paths import to_engine_name
 from runtime.registry.source import ClusterSource
 from tests.runtime.registry.registries import Registries, RegistryNode
 from tests.support.addresses import free_addresses
@@ -31,7 +31,7 @@ class Outside:
     """What the engine of a node sees of its registry."""
 
     def __init__(self, registry: RegistryNode, address: str, fsm: StateMachine) -> None:
-        self.door = Door(Distribution(registry.content), bind=address, port=PORT)
+        self.door = RegistryListener(Distribution(registry.content), bind=address, port=PORT)
         self.source = ClusterSource(lambda: fsm.state, self.door, obstacle="")
 
 
@@ -45,9 +45,9 @@ async def _start(cluster: Registries, nursery: trio.Nursery) -> dict[str, Outsid
     return outside
 
 
-async def _push(engine: DockerEngine, docker: Docker, door: Door) -> None:
+async def _push(engine: DockerEngine, docker: Docker, door: RegistryListener) -> None:
     """Push a new image as web:1 of namespace shop, and remove it from the engine."""
-    name, layer = name_at(door.address, "shop", "web:1"), busybox_layer()
+    name, layer = to_engine_name(door.address, "shop", "web:1"), busybox_layer()
     archive = image_archive(name, layer, busybox_config(layer, env={"ID": secrets.token_hex(8)}))
     async with docker.images.import_image(archive) as documents:
         async for _ in documents:
@@ -82,20 +82,20 @@ async def test_images_outlive_nodes_and_go_when_unused(docker_host: str, tmp_pat
         # A lost holder is replaced, and a deleted file is fetched again.
         await cluster.set_status("n1", NodeStatus.LOST)
         cluster.net.unreachable.add("n1")
-        cluster.later_s += LOST_S
-        await cluster.look()
+        cluster.later_s += LOST_NODE_GRACE_S
+        await cluster.check_once()
         assert cluster.holders("web:1") == ["n2", "n3"]
         whole = cluster.nodes["n2"].blobs
         cluster.nodes["n2"].content.blobs.remove([min(whole)])
-        await cluster.look()
+        await cluster.check_once()
         assert cluster.nodes["n2"].blobs == cluster.nodes["n3"].blobs == whole
 
         await _push(engine, docker, nodes["n3"].door)
         second = cluster.image("web:1").digest
-        await cluster.look()
+        await cluster.check_once()
         assert cluster.nodes["n3"].blobs > whole
-        cluster.later_s += KEPT_S + SPARED_S
-        await cluster.look()
+        cluster.later_s += REPLACED_RETENTION_S + GRACE_PERIOD_S
+        await cluster.check_once()
         row = cluster.image("web:1")
         assert [version.digest for version in row.versions] == [second]
         await cluster.nodes["n3"].upkeep.collect()

@@ -11,9 +11,9 @@ import trio
 from consensus.commands import RemoveNode
 from consensus.model.node import NodeStatus
 from hivemind.node.data_dir import forget_cluster
-from runtime.registry.blobs import SPARED_S
-from runtime.registry.collection import LOST_S
-from runtime.registry.digests import digest_of
+from runtime.registry.blobs import GRACE_PERIOD_S
+from runtime.registry.collection import LOST_NODE_GRACE_S
+from runtime.registry.digests import compute_digest
 from tests.runtime.registry.registries import Registries
 
 IMAGES = ("a", "b", "c", "d")
@@ -28,7 +28,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Registries]:
         for image in IMAGES:
             await cluster.nodes["n1"].push(image, image.encode())
         await cluster.nodes["n1"].upload(b"unused")
-        cluster.later_s += SPARED_S + LOST_S
+        cluster.later_s += GRACE_PERIOD_S + LOST_NODE_GRACE_S
         yield cluster
         nursery.cancel_scope.cancel()
 
@@ -41,32 +41,32 @@ async def test_a_full_node_leaves_its_copies_to_others(cluster: Registries) -> N
     await cluster.join("n2")
     await cluster.join("n3")
     cluster.nodes["n2"].min_free = 1.0
-    await cluster.nodes["n1"].upkeep.look()
+    await cluster.nodes["n1"].upkeep.check_once()
     assert _holders(cluster) == dict.fromkeys(IMAGES, "n1 n3")
-    assert digest_of(b"unused") not in cluster.nodes["n1"].blobs
+    assert compute_digest(b"unused") not in cluster.nodes["n1"].blobs
 
 
 async def test_a_lost_blob_concerns_only_its_image(cluster: Registries) -> None:
-    cluster.nodes["n1"].content.blobs.remove([digest_of(b"a")])
+    cluster.nodes["n1"].content.blobs.remove([compute_digest(b"a")])
     await cluster.join("n2")
-    await cluster.nodes["n1"].upkeep.look()
+    await cluster.nodes["n1"].upkeep.check_once()
     assert _holders(cluster) == {
         "a": "n1",
         **dict.fromkeys(IMAGES[1:], "n1 n2"),
     }
-    assert digest_of(b"unused") not in cluster.nodes["n1"].blobs
+    assert compute_digest(b"unused") not in cluster.nodes["n1"].blobs
 
 
 async def test_a_node_with_an_empty_disk_stops_counting_as_a_holder(cluster: Registries) -> None:
     blobs = cluster.nodes["n1"].content.blobs
     blobs.remove([digest for digest, _ in blobs.all()])
-    await cluster.nodes["n1"].upkeep.look()
+    await cluster.nodes["n1"].upkeep.check_once()
     assert _holders(cluster) == dict.fromkeys(IMAGES, "")
 
 
 async def test_a_node_that_leaves_hands_over_what_it_has(cluster: Registries) -> None:
     """It waits neither for the full node nor for the image that it has lost itself."""
-    cluster.nodes["n1"].content.blobs.remove([digest_of(b"a")])
+    cluster.nodes["n1"].content.blobs.remove([compute_digest(b"a")])
     await cluster.join("n2")
     await cluster.join("n3")
     cluster.nodes["n2"].min_free = 1.0
@@ -100,7 +100,7 @@ async def test_a_node_that_left_keeps_the_images_that_no_other_has(
     cluster: Registries, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, has_room: bool
 ) -> None:
     """The time limit ends only the waiting: copies that take longer are finished."""
-    monkeypatch.setattr("runtime.registry.upkeep.HAND_OVER_PATIENCE_S", 0.0)
+    monkeypatch.setattr("runtime.registry.upkeep.HAND_OVER_TIMEOUT_S", 0.0)
     await cluster.join("n2")
     cluster.nodes["n2"].min_free = 0.0 if has_room else 1.0
     await cluster.nodes["n1"].upkeep.hand_over()
@@ -110,17 +110,17 @@ async def test_a_node_that_left_keeps_the_images_that_no_other_has(
     data_dir.mkdir()
     (tmp_path / "n1").rename(data_dir / "registry")
     forget_cluster(data_dir, cluster.fsm.state, "n1")
-    assert (data_dir / "registry/blobs" / digest_of(b"a").removeprefix("sha256:")).exists() is not has_room
+    assert (data_dir / "registry/blobs" / compute_digest(b"a").removeprefix("sha256:")).exists() is not has_room
 
 
 async def test_a_full_disk_keeps_only_what_was_just_uploaded(
     cluster: Registries, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("runtime.registry.upkeep.SPARED_S", 1e9)
+    monkeypatch.setattr("runtime.registry.upkeep.GRACE_PERIOD_S", 1e9)
     node = cluster.nodes["n1"]
     await node.upkeep.collect()
-    assert digest_of(b"unused") in node.blobs
+    assert compute_digest(b"unused") in node.blobs
     node.min_free = 1.0
     await node.upkeep.collect()
-    assert digest_of(b"unused") not in node.blobs
-    assert digest_of(b"a") in node.blobs
+    assert compute_digest(b"unused") not in node.blobs
+    assert compute_digest(b"a") in node.blobs

@@ -184,7 +184,7 @@ async def test_a_copied_java_database_on_another_disk_during_an_upgrade(spring: 
 
 async def test_the_reason_of_a_failure_has_no_debug_log(data_dir: Path) -> None:
     trivy = Trivy(os.environ[VARIABLE], data_dir / "trivy")
-    async with trivy.workplace() as place:
+    async with trivy.work_directory() as place:
         with pytest.raises(ImageNotScanned, match=r"^Trivy failed: unable to initialize .* open none\.tar") as failed:
             await trivy.list_packages(place, "none.tar", with_java=False, timeout_s=600)
     assert "DEBUG" not in str(failed.value)
@@ -198,7 +198,7 @@ async def test_no_run_has_trivys_own_limit_of_five_minutes(data_dir: Path) -> No
         program.write_text('#!/bin/sh\necho "$@" >&2; exit 1\n')
         program.chmod(0o755)
         trivy = Trivy(str(program), data_dir / "trivy")
-        async with trivy.workplace() as place:
+        async with trivy.work_directory() as place:
             for run in (
                 lambda: trivy.list_packages(place, "image.tar", with_java=False, timeout_s=900),
                 lambda: trivy.match(place, b"", timeout_s=900),
@@ -215,11 +215,11 @@ async def test_running_images_are_scanned_again_after_an_update_of_the_database(
     bench.write_database()
     await bench.scan(FIXED)
     await bench.cluster.do(DeployApp(AppSpec(name="web", image=FIXED)))
-    await running.look()
+    await running.check_once()
     (scan,) = fsm.state.image_scans.values()
     assert scan.later == []
     bench.write_database(NOW_S + 60, CVE_2026_0861=Advisory("critical", fixed="2.36-9+deb12u14"))
-    await running.look()
+    await running.check_once()
     (scan,) = fsm.state.image_scans.values()
     assert scan.later == ["CVE-2026-0861"]
 

@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
-from runtime.supervision.containment import Units, collect, contained, describe, leave_out_failing
+from runtime.supervision.containment import UnitErrorBoundary, catch_and_report, collect, describe, leave_out_failing
 from runtime.supervision.failures import QUIET_S, Failures
 from runtime.supervision.restarts import LAST_PAUSE_S, keep_running
-from runtime.supervision.supervisor import Part, Supervisor
+from runtime.supervision.supervisor import Component, Supervisor
 from tests.support.contained import record_failures
 
 
@@ -21,7 +21,7 @@ def list_units(failures):
 
 
 def test_an_error_outside_of_a_part_is_raised():
-    with pytest.raises(KeyError), contained("app web"):
+    with pytest.raises(KeyError), catch_and_report("app web"):
         raise KeyError
 
 
@@ -71,7 +71,7 @@ async def test_a_part_that_keeps_failing_stays_shown_and_pauses_longer(nursery, 
         await trio.sleep_forever()
 
     with capture_logs() as logs:
-        await Supervisor(nursery, failures).start([Part("proxy", run)])
+        await Supervisor(nursery, failures).start([Component("proxy", run)])
         await trio.sleep(0.1)
         while len(starts) <= 12:
             assert list_units(failures) == {"proxy": [""]}
@@ -100,12 +100,14 @@ async def test_a_part_that_fails_before_its_start_does_not_hold_up_the_next(nurs
         order.append("last")
         await trio.lowlevel.checkpoint()
 
-    await Supervisor(nursery, Failures()).start([Part("slow", slow), Part("broken", broken), Part("last", last)])
+    await Supervisor(nursery, Failures()).start(
+        [Component("slow", slow), Component("broken", broken), Component("last", last)]
+    )
     assert order == ["slow", "last"]
 
 
 async def test_an_error_of_work_on_changes_is_shown_until_the_work_succeeds(nursery, autojump_clock):
-    failures, units, mended = Failures(), Units("service"), trio.Event()
+    failures, units, mended = Failures(), UnitErrorBoundary("service"), trio.Event()
 
     def update(divisor):
         with units.guard("web"):
@@ -116,7 +118,7 @@ async def test_an_error_of_work_on_changes_is_shown_until_the_work_succeeds(nurs
         await mended.wait()
         update(1)
 
-    await Supervisor(nursery, failures).start([Part("ports", run)])
+    await Supervisor(nursery, failures).start([Component("ports", run)])
     while not failures.list_current():
         await failures.wait_changed()
     await trio.sleep(10 * QUIET_S)

@@ -12,15 +12,15 @@ from runtime.tasks.container_exit import INTERRUPTED
 from runtime.tasks.effects import Create, EnsureImage, Inspect, Report, Start
 from runtime.tasks.inputs import (
     ContainerEvent,
+    ContainerListed,
     Desired,
-    Due,
-    EngineAway,
-    EngineBack,
+    EngineReachable,
+    EngineUnreachable,
     Failed,
     Permitted,
     ProcessExited,
-    Seen,
     Succeeded,
+    TimerFired,
 )
 from tests.runtime.tasks.test_transitions import SPEC, Bench, container, died
 
@@ -34,15 +34,15 @@ STOPPED = died(0, interrupted=True)
 def test_a_container_stopped_with_its_engine_continues_its_run(spec: AppSpec, exit_code: int) -> None:
     bench = Bench(spec)
     bench.running()
-    bench.give(EngineAway("refused"), ProcessExited())
+    bench.give(EngineUnreachable("refused"), ProcessExited())
     assert (bench.status.state, bench.status.health, bench.status.message) == (
         TaskState.RUNNING,
         Health.UNKNOWN,
         INTERRUPTED,
     )
-    bench.give(Seen(died(exit_code, interrupted=True)))
+    bench.give(ContainerListed(died(exit_code, interrupted=True)))
     bench.none(Start, Inspect)
-    bench.give(EngineBack())
+    bench.give(EngineReachable())
     start = bench.only(Start)
     bench.give(Succeeded(start.number, container=container(started_at_s=300.0)))
     assert (bench.status.restart_count, bench.status.health) == (0, Health.NONE)
@@ -52,7 +52,7 @@ def test_a_container_stopped_with_its_engine_continues_its_run(spec: AppSpec, ex
 def test_a_new_daemon_starts_containers_stopped_with_the_machine() -> None:
     status = TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, engine_id="c1", started_at_s=100.0)
     bench = Bench(ON_FAILURE, status)
-    bench.give(Desired(bench.task, ON_FAILURE), Seen(STOPPED))
+    bench.give(Desired(bench.task, ON_FAILURE), ContainerListed(STOPPED))
     bench.none(Start)
     bench.give(Permitted(start=True, remove=True))
     bench.give(Succeeded(bench.only(Start).number, container=container(started_at_s=300.0)))
@@ -63,7 +63,7 @@ def test_a_jobs_attempt_fails_if_its_engine_stops() -> None:
     bench = Bench(NEVER)
     bench.task = replace(bench.task, run="run-1")
     bench.running()
-    bench.give(Seen(STOPPED))
+    bench.give(ContainerListed(STOPPED))
     assert (bench.status.state, bench.status.final, bench.status.message) == (TaskState.FAILED, True, INTERRUPTED)
     bench.none(Start)
 
@@ -74,7 +74,7 @@ def test_a_reported_exit_stays_one_after_an_engine_restart() -> None:
     bench.give(ContainerEvent("c1", "die"))
     bench.give(Succeeded(bench.only(Inspect).number, container=died(0)))
     assert (bench.status.state, bench.status.final) == (TaskState.COMPLETED, True)
-    bench.give(EngineAway("refused"), Seen(STOPPED), EngineBack())
+    bench.give(EngineUnreachable("refused"), ContainerListed(STOPPED), EngineReachable())
     assert bench.status.final
     bench.none(Start)
 
@@ -88,24 +88,24 @@ def test_an_engine_that_does_not_answer_uses_up_no_restart() -> None:
     bench.give(Succeeded(bench.only(Inspect).number, container=died(1)))
     for _ in range(20):
         bench.now_s += 100
-        bench.give(Due())
+        bench.give(TimerFired())
         bench.give(Failed(bench.only(Start).number, "refused", not_now=True))
     assert (bench.status.restart_count, bench.status.final) == (1, False)
     # If the container did start, however briefly, that is a run.
     bench.now_s += 100
-    bench.give(Due())
+    bench.give(TimerFired())
     bench.give(Succeeded(bench.only(Start).number, container=replace(died(1), started_at_s=200.0)))
     assert (bench.status.state, bench.status.restart_count) == (TaskState.FAILED, 1)
 
 
 def test_operations_wait_for_the_engine_and_then_start_at_once() -> None:
     bench = Bench()
-    bench.give(Permitted(start=True, remove=True), EngineAway("refused"), Seen(None))
+    bench.give(Permitted(start=True, remove=True), EngineUnreachable("refused"), ContainerListed(None))
     bench.desire()
     bench.none(EnsureImage, Create)
     assert bench.status.state is TaskState.ASSIGNED
-    bench.give(EngineAway("refused"))
+    bench.give(EngineUnreachable("refused"))
     assert bench.status.message == "the container engine does not respond: refused"
     assert bench.only(Report).status == bench.status
-    bench.give(EngineBack())
+    bench.give(EngineReachable())
     assert bench.only(EnsureImage)

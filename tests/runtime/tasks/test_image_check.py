@@ -11,7 +11,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck
 from consensus.model.task import Health, Task
 from runtime import labels
-from runtime.engine.base import ImageCheck, ImageRef
+from runtime.engine.base import ImageHealthCheck, ImageRef
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker.image_values import image_ref
 from runtime.engine.docker_api import Docker
@@ -22,7 +22,7 @@ from tests.runtime.tasks.test_transitions import Bench, container
 from tests.support.engine_api import EngineApi
 from tests.support.images import busybox_archive
 
-CHECK = ImageCheck(command=("true",), interval_s=30.0, timeout_s=30.0, retries=3, start_period_s=0.0)
+CHECK = ImageHealthCheck(command=("true",), interval_s=30.0, timeout_s=30.0, retries=3, start_period_s=0.0)
 _TASK = Task(id="web.1", app="web", slot=1, revision=1, generation=1, created_at_s=1.0)
 
 
@@ -54,7 +54,7 @@ def test_the_forms_of_the_dockerfile(config: dict[str, Any], command: tuple[str,
 def test_times_of_an_image_check_are_nanoseconds() -> None:
     check = {"Test": ["CMD", "true"], "Interval": 5_000_000_000, "Timeout": 500_000_000, "StartPeriod": 60_000_000_000}
     found = image_ref({"Id": "i", "Config": {"Healthcheck": {**check, "Retries": 5}}}).health_check
-    assert found == ImageCheck(command=("true",), interval_s=5.0, timeout_s=0.5, retries=5, start_period_s=60.0)
+    assert found == ImageHealthCheck(command=("true",), interval_s=5.0, timeout_s=0.5, retries=5, start_period_s=60.0)
 
 
 @pytest.mark.parametrize(

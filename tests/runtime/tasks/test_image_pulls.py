@@ -8,7 +8,7 @@ import trio.testing
 
 from runtime.engine.errors import ImagePullFailed, RegistryRefused
 from runtime.engine.registry_login import RegistryLogin
-from runtime.tasks.image_pulls import REFUSAL_S, ImagePulls, ImageRequest, PullSource
+from runtime.tasks.image_pulls import REFUSAL_BACKOFF_S, ImagePulls, ImageRequest, PullSource
 from tests.runtime.fake_engine import FakeEngine
 
 
@@ -34,7 +34,7 @@ async def test_a_refused_login_is_tried_again_after_a_while_or_when_it_has_chang
         return engine.count("ensure_image")
 
     assert [await asked(), await asked(), await asked(by_user=True), await asked()] == [1, 1, 2, 2]
-    await trio.sleep(REFUSAL_S)
+    await trio.sleep(REFUSAL_BACKOFF_S)
     assert await asked() == 3
     logins.password = "also wrong"
     assert [await asked(), await asked()] == [4, 4]

@@ -15,7 +15,7 @@ from consensus.model.restart import RestartPolicy
 from consensus.model.task import DesiredState, Health, TaskState, TaskStatus
 from runtime.health.plan import Action, CommandTarget, HttpTarget
 from runtime.tasks.effects import Report, RetryAt, Start, StartProbes, Stop
-from runtime.tasks.inputs import Desired, Due, Permitted, Probed, Seen, Succeeded
+from runtime.tasks.inputs import ContainerListed, Desired, Permitted, Probed, Succeeded, TimerFired
 from tests.runtime.tasks.test_transitions import TASK, Bench, container, died
 
 CHECK = HealthCheck(command=["true"])
@@ -61,7 +61,7 @@ def test_an_unready_replica_of_an_earlier_daemon_is_not_restarted() -> None:
         port_map={80: 80},
     )
     bench = Bench(AppSpec(name="web", image="i", readiness_check=CHECK), status)
-    bench.give(Desired(bench.task, bench.spec), Seen(container()), Permitted(True, True))
+    bench.give(Desired(bench.task, bench.spec), ContainerListed(container()), Permitted(True, True))
     assert bench.status == replace(status, findings=pending("readiness_check"))
     probes = bench.only(StartProbes)
     assert (probes.health, probes.message) == (Health.UNREADY, message)
@@ -103,7 +103,7 @@ def test_a_failed_post_start_ends_the_attempt_of_a_job() -> None:
     _stopped(bench)
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "post_start: exit code 3")
     bench.now_s += 100
-    bench.give(Due())
+    bench.give(TimerFired())
     bench.none(Start)
 
 

@@ -14,7 +14,7 @@ from consensus.model.task import Health
 from consensus.queries.awaited_ports import AwaitedPorts, find_awaited_ports
 from consensus.queries.expected_ports import find_expected_ports
 from runtime.tasks.effects import StartPortCheck
-from runtime.tasks.inputs import Desired, Permitted, PortsProbed, Seen
+from runtime.tasks.inputs import ContainerListed, Desired, Permitted, PortsProbed
 from tests.consensus.making import Feed, spec
 from tests.runtime.tasks.test_transitions import Bench, container
 
@@ -64,7 +64,7 @@ def follow(ports, status=None):
     bench = Bench()
     task = bench.task if status is None else replace(bench.task, status=status)
     desired = Desired(task, bench.spec, awaited_ports=ports)
-    bench.give(Permitted(True, True), desired, Seen(container()))
+    bench.give(Permitted(True, True), desired, ContainerListed(container()))
     return bench
 
 

@@ -42,13 +42,13 @@ class Node:
         if isinstance(self.failure, errors.LoginUnavailable):
             raise self.failure
 
-    async def note_pull(self, image, namespace, name, *, login):
+    async def record_pull(self, image, namespace, name, *, login):
         self.is_private = login
 
     def must_ask(self, image, namespace, name):
         return False
 
-    async def make_room(self):
+    async def ensure_free_space(self):
         return False
 
     async def fetch(self, image, namespace, name):

@@ -10,12 +10,12 @@ from consensus.model.app_spec import RELEASE_LABEL, STACK_LABEL
 from consensus.model.health_check import HealthCheck, TcpProbe
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime import labels
-from runtime.engine.base import ImageCheck
+from runtime.engine.base import ImageHealthCheck
 from runtime.health.checkup import blame_check
 from runtime.health.plan import Rules
 from runtime.health.tracker import HealthTracker
 from runtime.tasks.effects import Stop
-from runtime.tasks.inputs import Desired, Due, Permitted, Probed, Seen
+from runtime.tasks.inputs import ContainerListed, Desired, Permitted, Probed, TimerFired
 from runtime.tasks.restart_grace import GRACE_S
 from tests.runtime.tasks.test_task_health import _dies, _runs_again
 from tests.runtime.tasks.test_transitions import CHECK, CHECKED, SPEC, TASK, Bench, container
@@ -35,7 +35,7 @@ LIVENESS = {
     "with readiness": replace(COMPOSE, readiness_check=CHECK),
     "with startup": replace(CHECKED, startup_check=CHECK),
 }
-IMAGE_CHECK = ImageCheck(command=("true",), interval_s=1.0, timeout_s=1.0, retries=3, start_period_s=0.0)
+IMAGE_CHECK = ImageHealthCheck(command=("true",), interval_s=1.0, timeout_s=1.0, retries=3, start_period_s=0.0)
 PASSES = Probed(0, Health.HEALTHY)
 
 
@@ -81,14 +81,14 @@ def test_a_pass_resets_the_grace_period():
     bench.now_s += GRACE_S - 1
     bench.give(PASSES, fail())
     bench.now_s += GRACE_S - 1
-    assert bench.give(Due()) == []
+    assert bench.give(TimerFired()) == []
 
 
 def test_a_restarted_daemon_neither_skips_the_grace_period_nor_waits_forever():
     before = start(COMPOSE)
     before.give(PASSES, fail())
     bench = Bench(COMPOSE, before.status)
-    bench.give(Desired(bench.task, COMPOSE), Seen(before.lifecycle.container), Permitted(True, True))
+    bench.give(Desired(bench.task, COMPOSE), ContainerListed(before.lifecycle.container), Permitted(True, True))
     bench.none(Stop)
     assert bench.status == before.status
     bench.later()

@@ -10,8 +10,17 @@ from consensus.model.health_check import HealthCheck
 from consensus.model.restart import RestartPolicy
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, TaskState, TaskStatus
-from runtime.tasks.effects import NoteEnd, RetryAt, Start, StartProbes, Stop, StopServiceProbes
-from runtime.tasks.inputs import ContainerEvent, Desired, Due, Failed, Permitted, Probed, Seen, Succeeded
+from runtime.tasks.effects import RecordFailure, RetryAt, Start, StartProbes, Stop, StopServiceProbes
+from runtime.tasks.inputs import (
+    ContainerEvent,
+    ContainerListed,
+    Desired,
+    Failed,
+    Permitted,
+    Probed,
+    Succeeded,
+    TimerFired,
+)
 from tests.runtime.tasks.test_transitions import TASK, WITH_LIVENESS, Bench, container, died
 
 SERVICE_CHECK = ServiceCheck(protocol="tcp", interval="1s")
@@ -54,7 +63,7 @@ def test_the_policy_decides_about_restarts(policy: str, exit_code: int, final: b
     if final:
         bench.none(RetryAt)
         bench.now_s += 1000.0
-        bench.give(Due())
+        bench.give(TimerFired())
         bench.none(Start)
     else:
         _runs_again(bench, 200.0)
@@ -63,7 +72,7 @@ def test_the_policy_decides_about_restarts(policy: str, exit_code: int, final: b
 def test_a_final_end_stays_final_over_a_restart_of_the_daemon() -> None:
     status = TaskStatus(state=TaskState.COMPLETED, engine_id="c1", exit_code=0, final=True)
     bench = Bench(AppSpec(name="web", image="i", restart=RestartPolicy(policy="on-failure")), status)
-    bench.give(Permitted(True, True), Desired(bench.task, bench.spec), Seen(died(0)))
+    bench.give(Permitted(True, True), Desired(bench.task, bench.spec), ContainerListed(died(0)))
     bench.none(Start)
     assert bench.status == status
 
@@ -72,7 +81,7 @@ def test_a_manually_started_container_is_a_new_run() -> None:
     bench = _bench(RestartPolicy(policy="no"))
     bench.running()
     _dies(bench, 0)
-    bench.give(Seen(container(started_at_s=300.0)))
+    bench.give(ContainerListed(container(started_at_s=300.0)))
     assert (bench.status.state, bench.status.restart_count, bench.status.final) == (TaskState.RUNNING, 1, False)
 
 
@@ -116,10 +125,10 @@ def test_only_restarts_within_the_window_count() -> None:
 
 def test_a_failed_pull_is_retried_under_every_policy() -> None:
     bench = _bench(RestartPolicy(policy="no"))
-    bench.give(Permitted(True, True), Desired(bench.task, bench.spec), Seen(None))
+    bench.give(Permitted(True, True), Desired(bench.task, bench.spec), ContainerListed(None))
     bench.give(Failed(bench.lifecycle.operations, "no such image"))
     assert not bench.status.final
-    assert bench.only(NoteEnd).message == "no such image"
+    assert bench.only(RecordFailure).message == "no such image"
     bench.only(RetryAt)
 
 
@@ -153,7 +162,7 @@ def test_an_unhealthy_container_without_restarts_keeps_running() -> None:
 def test_a_container_unhealthy_before_a_daemon_restart_is_restarted_when_permitted() -> None:
     status = TaskStatus(state=TaskState.RUNNING, health=Health.UNHEALTHY, engine_id="c1", started_at_s=100.0)
     bench = Bench(WITH_LIVENESS, status)
-    bench.give(Desired(bench.task, WITH_LIVENESS), Seen(container()))
+    bench.give(Desired(bench.task, WITH_LIVENESS), ContainerListed(container()))
     bench.none(Stop)
     bench.give(Permitted(True, True))
     bench.only(Stop)
@@ -161,7 +170,7 @@ def test_a_container_unhealthy_before_a_daemon_restart_is_restarted_when_permitt
 
 def test_a_failed_service_check_removes_the_endpoint_but_stops_nothing() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, bench.spec, {"": SERVICE_CHECK}), Seen(None))
+    bench.give(Permitted(True, True), Desired(TASK, bench.spec, {"": SERVICE_CHECK}), ContainerListed(None))
     bench.give(Succeeded(bench.lifecycle.operations, image_id="i"))
     bench.give(Succeeded(bench.lifecycle.operations, container("created", started_at_s=None)))
     bench.give(Succeeded(bench.lifecycle.operations, container()))

@@ -34,16 +34,16 @@ from runtime.tasks.effects import (
 from runtime.tasks.inputs import (
     Cancelled,
     ContainerEvent,
+    ContainerListed,
     Desired,
-    Due,
     Failed,
     Input,
     LoginsChanged,
     Permitted,
     Probed,
     Progressed,
-    Seen,
     Succeeded,
+    TimerFired,
     Unassigned,
 )
 from runtime.tasks.lifecycle import TaskLifecycle
@@ -120,14 +120,14 @@ class Bench:
 
     def running(self, seen: ContainerState | None = None) -> None:
         """From nothing to a running container."""
-        self.give(Permitted(True, True), Desired(self.task, self.spec), Seen(None))
+        self.give(Permitted(True, True), Desired(self.task, self.spec), ContainerListed(None))
         self.give(Succeeded(self.only(EnsureImage).number, image_id="sha256:1"))
         self.give(Succeeded(self.only(Create).number, container("created", started_at_s=None, address=None)))
         self.give(Succeeded(self.only(Start).number, seen or container()))
 
     def later(self) -> list[Effect]:
         self.now_s = self.only(RetryAt).at_s
-        return self.give(Due())
+        return self.give(TimerFired())
 
     @property
     def status(self) -> TaskStatus:
@@ -156,7 +156,7 @@ def test_nothing_starts_before_the_first_listing_and_permission() -> None:
     bench.give(Permitted(True, True))
     assert bench.effects == []
     bench = Bench()
-    bench.give(Desired(TASK, SPEC), Seen(None))
+    bench.give(Desired(TASK, SPEC), ContainerListed(None))
     assert bench.effects == []
     bench.give(Permitted(True, False))
     bench.only(EnsureImage)
@@ -173,7 +173,7 @@ def test_a_running_container_is_adopted_as_the_same_run() -> None:
         started_at_s=100.0,
     )
     bench = Bench(WITH_LIVENESS, status)
-    bench.give(Desired(bench.task, WITH_LIVENESS), Seen(container()))
+    bench.give(Desired(bench.task, WITH_LIVENESS), ContainerListed(container()))
     checks = Checks(health=check_plan(CHECK, container(), None))
     assert bench.effects == [StartProbes(4, checks, Health.UNHEALTHY)]
     assert bench.status == status
@@ -184,7 +184,7 @@ def test_a_container_restarted_while_the_daemon_was_down_is_a_new_run() -> None:
         state=TaskState.RUNNING, health=Health.HEALTHY, restart_count=4, engine_id="c1", started_at_s=50.0
     )
     bench = Bench(status=status)
-    bench.give(Desired(bench.task, SPEC), Seen(container()))
+    bench.give(Desired(bench.task, SPEC), ContainerListed(container()))
     assert (bench.status.restart_count, bench.status.started_at_s) == (5, 100.0)
 
 
@@ -193,14 +193,14 @@ def test_start_times_of_other_versions_are_equal_within_rounding() -> None:
         state=TaskState.RUNNING, health=Health.HEALTHY, engine_id="c1", started_at_s=1797610735.8374224, message=""
     )
     bench = Bench(status=status)
-    bench.give(Desired(bench.task, SPEC), Seen(container(started_at_s=1797610735.837422)))
+    bench.give(Desired(bench.task, SPEC), ContainerListed(container(started_at_s=1797610735.837422)))
     assert (bench.status.restart_count, bench.status.started_at_s) == (0, 1797610735.8374224)
 
 
 def test_an_exit_while_the_daemon_was_down_is_reported_and_restarted_when_permitted() -> None:
     status = TaskStatus(state=TaskState.RUNNING, engine_id="c1", started_at_s=100.0)
     bench = Bench(status=status)
-    bench.give(Desired(bench.task, SPEC), Seen(died(137)))
+    bench.give(Desired(bench.task, SPEC), ContainerListed(died(137)))
     assert (bench.status.state, bench.status.exit_code) == (TaskState.FAILED, 137)
     bench.later()
     bench.none(Start, Report)
@@ -229,7 +229,7 @@ def test_an_exit_is_reported_and_the_same_container_restarted(exit_code: int, st
 
 def test_an_exit_before_the_first_inspection_counts_as_a_run() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, SPEC), Seen(None))
+    bench.give(Permitted(True, True), Desired(TASK, SPEC), ContainerListed(None))
     bench.give(Succeeded(bench.only(EnsureImage).number, image_id="i"))
     bench.give(Succeeded(bench.only(Create).number, container("created")))
     bench.give(Succeeded(bench.only(Start).number, died(7)))
@@ -258,7 +258,7 @@ def test_pauses_double_to_a_minute_and_are_reset_by_a_long_run() -> None:
 
 def test_a_failed_pull_is_reported_once_with_the_engines_message_and_retried() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, SPEC), Seen(None))
+    bench.give(Permitted(True, True), Desired(TASK, SPEC), ContainerListed(None))
     bench.give(Progressed(bench.only(EnsureImage).number, "pulling 10 of 20 MiB"))
     assert bench.status.message == "pulling 10 of 20 MiB"
     for attempt in range(3):
@@ -277,7 +277,7 @@ def test_a_failed_pull_is_reported_once_with_the_engines_message_and_retried() -
 
 def test_an_engine_that_does_not_answer_changes_the_message_not_the_state() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, SPEC), Seen(None))
+    bench.give(Permitted(True, True), Desired(TASK, SPEC), ContainerListed(None))
     bench.give(Failed(bench.lifecycle.operations, "no answer", not_now=True))
     assert (bench.status.state, bench.status.message) == (TaskState.PREPARING, "no answer")
     bench.later()
@@ -295,7 +295,7 @@ def test_an_engine_that_does_not_answer_changes_the_message_not_the_state() -> N
 
 def test_a_failed_start_is_a_failed_run() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, SPEC), Seen(container("created", started_at_s=None)))
+    bench.give(Permitted(True, True), Desired(TASK, SPEC), ContainerListed(container("created", started_at_s=None)))
     bench.give(Failed(bench.only(Start).number, "exec: nosuch: not found"))
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "exec: nosuch: not found")
     bench.later()
@@ -343,10 +343,10 @@ def test_a_serving_task_with_ports_drains_before_it_is_stopped(is_forgotten: boo
     bench.none(Stop)
     assert bench.only(RetryAt).at_s == bench.now_s + 5
     bench.now_s += 4.9
-    bench.give(Due())
+    bench.give(TimerFired())
     bench.none(Stop)
     bench.now_s += 0.2
-    bench.give(Due())
+    bench.give(TimerFired())
     bench.only(Stop)
 
 
@@ -355,13 +355,13 @@ def test_a_draining_task_that_ends_is_removed_at_once() -> None:
     bench.running()
     bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
     bench.desire()
-    bench.give(Seen(died(0)))
+    bench.give(ContainerListed(died(0)))
     bench.only(Remove)
 
 
 def test_a_task_that_must_not_run_twice_does_not_start_without_a_leader() -> None:
     bench = Bench(AppSpec(name="db", image="busybox:local", keep_lost=True))
-    bench.give(Permitted(start=True, remove=False), Desired(bench.task, bench.spec), Seen(None))
+    bench.give(Permitted(start=True, remove=False), Desired(bench.task, bench.spec), ContainerListed(None))
     bench.none(EnsureImage, Create)
     bench.give(Permitted(start=True, remove=True))
     bench.only(EnsureImage)
@@ -369,7 +369,9 @@ def test_a_task_that_must_not_run_twice_does_not_start_without_a_leader() -> Non
 
 def test_replayed_old_tasks_do_not_report_a_lost_container() -> None:
     bench = Bench()
-    bench.give(Desired(replace(TASK, status=TaskStatus(state=TaskState.RUNNING, engine_id="c1")), SPEC), Seen(None))
+    bench.give(
+        Desired(replace(TASK, status=TaskStatus(state=TaskState.RUNNING, engine_id="c1")), SPEC), ContainerListed(None)
+    )
     assert bench.status.state is TaskState.RUNNING
     bench.give(Permitted(True, True))
     assert (bench.status.state, bench.status.message) == (
@@ -390,7 +392,7 @@ def test_removal_does_not_wait_for_the_pause_before_a_restart() -> None:
 def test_a_failed_pull_is_repeated_at_once_when_a_login_has_changed() -> None:
     """And with the policy and the namespace of the spec."""
     bench = Bench(replace(SPEC, pull_policy="always", namespace="shop"))
-    bench.give(Permitted(start=True, remove=True), Seen(None))
+    bench.give(Permitted(start=True, remove=True), ContainerListed(None))
     bench.desire()
     pull = bench.only(EnsureImage)
     assert (pull.pull_policy, pull.namespace) == ("always", "shop")
@@ -406,7 +408,7 @@ def test_a_failed_pull_is_repeated_at_once_when_a_login_has_changed() -> None:
 
 def test_a_pull_is_given_up_when_the_task_is_no_longer_wanted() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, SPEC), Seen(None))
+    bench.give(Permitted(True, True), Desired(TASK, SPEC), ContainerListed(None))
     number = bench.only(EnsureImage).number
     bench.give(Desired(replace(TASK, desired_state=DesiredState.REMOVED), SPEC))
     assert bench.effects == [Cancel(number)]
@@ -416,7 +418,7 @@ def test_a_pull_is_given_up_when_the_task_is_no_longer_wanted() -> None:
 
 def test_unknown_containers_are_removed_only_when_permitted() -> None:
     bench = Bench()
-    bench.give(Seen(container()), Permitted(True, False))
+    bench.give(ContainerListed(container()), Permitted(True, False))
     assert bench.effects == []
     bench.give(Permitted(True, True))
     assert bench.only(Stop).grace_s is None
@@ -453,7 +455,7 @@ def test_a_replayed_log_changes_neither_runs_nor_health() -> None:
         port_map={80: 80},
         started_at_s=100.0,
     )
-    bench.give(Seen(container()))
+    bench.give(ContainerListed(container()))
     for status in (
         TASK.status,
         TaskStatus(state=TaskState.RUNNING, started_at_s=50.0, health=Health.HEALTHY),
@@ -472,10 +474,10 @@ _STATES = st.sampled_from([None, container("created", started_at_s=None), contai
 _RETIRED = replace(TASK, desired_state=DesiredState.REMOVED)
 _INPUTS = st.one_of(
     st.sampled_from(
-        [*(Desired(task, spec) for task in (TASK, _RETIRED) for spec in (SPEC, ACTIVE)), Unassigned(), Due()]
+        [*(Desired(task, spec) for task in (TASK, _RETIRED) for spec in (SPEC, ACTIVE)), Unassigned(), TimerFired()]
     ),
     st.sampled_from([ContainerEvent("c1", action) for action in ("start", "die", "destroy", "oom", "pause")]),
-    st.builds(Seen, _STATES),
+    st.builds(ContainerListed, _STATES),
     st.sampled_from([Permitted(True, True), Permitted(False, False), Permitted(True, False)]),
     st.builds(Probed, st.integers(0, 2), st.sampled_from(Health), st.sampled_from(["", "post_start: exit code 1"])),
     st.tuples(st.just("ok"), _STATES),
@@ -533,19 +535,19 @@ def test_invariants_hold_for_random_inputs(items: list[Any], task: Task) -> None
     give(Permitted(True, True))
     give(Unassigned())
     if outstanding is None:
-        give(Seen(lifecycle.container))
+        give(ContainerListed(lifecycle.container))
     for _ in range(10):
         now_s += 100.0
         if isinstance(outstanding, EnsureImage):
             give(Cancelled(outstanding.number))
         elif outstanding is not None:
             answer(container())
-        give(Due())
+        give(TimerFired())
     if outstanding is None and lifecycle.container is None:
-        give(Seen(None))
+        give(ContainerListed(None))
     assert outstanding is None
     assert lifecycle.container is None
-    assert Forget() in lifecycle.handle(Due(), now_s)
+    assert Forget() in lifecycle.handle(TimerFired(), now_s)
 
 
 class TestAttempts:
@@ -565,29 +567,29 @@ class TestAttempts:
             assert bench.only(Report).status.state is state
             assert bench.only(Report).status.exit_code == exit_code
             bench.now_s += 100
-            bench.give(Due(), Seen(died(exit_code)))
+            bench.give(TimerFired(), ContainerListed(died(exit_code)))
             bench.none(Start, Create, Remove)
 
     def test_an_attempt_that_ran_is_not_started_again_by_a_new_daemon(self) -> None:
         for reported in (TaskState.ASSIGNED, TaskState.PREPARING, TaskState.STARTING, TaskState.RUNNING):
             bench = self.bench()
             bench.task = replace(bench.task, status=TaskStatus(state=reported))
-            bench.give(Permitted(True, True), Desired(bench.task, SPEC), Seen(died(0)))
+            bench.give(Permitted(True, True), Desired(bench.task, SPEC), ContainerListed(died(0)))
             bench.none(Start, Create)
             assert bench.lifecycle.status.state is TaskState.COMPLETED, reported
 
     def test_a_failed_pull_ends_the_attempt(self) -> None:
         bench = self.bench()
-        bench.give(Permitted(True, True), Desired(bench.task, SPEC), Seen(None))
+        bench.give(Permitted(True, True), Desired(bench.task, SPEC), ContainerListed(None))
         bench.give(Failed(bench.only(EnsureImage).number, "no such image"))
         assert bench.lifecycle.status.state is TaskState.FAILED
         bench.now_s += 100
-        bench.give(Due())
+        bench.give(TimerFired())
         bench.none(EnsureImage, Create)
 
     def test_an_attempt_waits_for_a_leader(self) -> None:
         bench = self.bench()
-        bench.give(Permitted(start=True, remove=False), Desired(bench.task, SPEC), Seen(None))
+        bench.give(Permitted(start=True, remove=False), Desired(bench.task, SPEC), ContainerListed(None))
         bench.none(EnsureImage)
         bench.give(Permitted(start=True, remove=True))
         bench.only(EnsureImage)

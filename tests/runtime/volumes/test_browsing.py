@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from runtime.volumes import browsing
-from runtime.volumes.browsing import ABSENT, list_directory, open_file, write_file
+from runtime.volumes.browsing import ABSENT_VERSION, list_directory, open_file, write_file
 from runtime.volumes.results import PathMissing, PathRefused, VolumeBusy
 
 NAMES = [
@@ -70,7 +70,7 @@ def test_a_listing_has_directories_first_and_odd_names(tmp_path, monkeypatch):
     (tmp_path / "a").symlink_to("/etc")
     for name in (b"b\xff", b"c"):
         (tmp_path / os.fsdecode(name)).write_text("12345")
-    monkeypatch.setattr(browsing, "MOST_ENTRIES", 3)
+    monkeypatch.setattr(browsing, "MAX_ENTRIES", 3)
     found = list_directory(tmp_path, "/")
     assert [(each.name, each.type, each.target) for each in found.entries] == [
         ("z", "directory", ""),
@@ -91,9 +91,9 @@ def test_a_replaced_file_is_kept_first_and_keeps_its_mode(tmp_path, in_place):
 
 
 def test_a_file_stays_if_it_has_changed_or_the_upload_breaks_off(tmp_path):
-    first = write(tmp_path, "file", b"first", version=ABSENT)
+    first = write(tmp_path, "file", b"first", version=ABSENT_VERSION)
     with pytest.raises(VolumeBusy, match="exists already"):
-        write(tmp_path, "file", version=ABSENT)
+        write(tmp_path, "file", version=ABSENT_VERSION)
     with pytest.raises(VolumeBusy, match="has changed"):
         write(tmp_path, "file", version=first.version, keep=lambda: (tmp_path / "file").write_text("of a container"))
 

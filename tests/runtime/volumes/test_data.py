@@ -28,8 +28,8 @@ from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.gateway import (
     COPY,
     FETCH,
+    LIST_STORED_BACKUPS,
     RESTORE_STORED,
-    STORED,
     USAGE,
     CopyRequest,
     FetchRequest,
@@ -245,7 +245,7 @@ async def test_a_stored_backup_is_listed_and_restored_by_the_node_that_sees_it(
     name = "v-20260101T030000Z-1.tar.zst"
     (folder / name).write_bytes(b"".join(await backed_up(one.gateway, "n1")))
     (await one.directory("v") / "file").write_text("spoilt")
-    assert [stored.name for stored in await caller.call("n1", STORED, "nightly")] == [name]
+    assert [stored.name for stored in await caller.call("n1", LIST_STORED_BACKUPS, "nightly")] == [name]
     done = await caller.call("n1", RESTORE_STORED, RestoreStoredRequest("nightly", name, "v"))
     assert done.files == 1
     one.host.bind("v", done)

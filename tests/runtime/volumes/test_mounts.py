@@ -8,7 +8,7 @@ import pytest
 
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
-from runtime.volumes.mounts import driver_options, is_of_engine, mount_of
+from runtime.volumes.mounts import driver_options, needs_engine_volume, to_engine_mount
 
 MOUNT = VolumeMount(name="v", mount_path="/data")
 
@@ -38,9 +38,9 @@ def volume(**fields: Any) -> Volume:
     ],
 )
 def test_each_type(made: Volume | None, mount: tuple[str, str], options: dict[str, str] | None) -> None:
-    mounted = mount_of(MOUNT, made, "engine-v")
+    mounted = to_engine_mount(MOUNT, made, "engine-v")
     assert (mounted.kind, mounted.source, mounted.target, mounted.read_only) == (*mount, "/data", False)
-    assert is_of_engine(made) == (options is not None)
+    assert needs_engine_volume(made) == (options is not None)
     if options is not None:
         assert driver_options(made) == options
     if made is not None and made.type == "ephemeral":
@@ -48,7 +48,7 @@ def test_each_type(made: Volume | None, mount: tuple[str, str], options: dict[st
 
 
 def test_snapshots_are_mounted_read_only() -> None:
-    assert mount_of(MOUNT, volume(snapshot=True, cloned_from="w"), "engine-v").read_only
+    assert to_engine_mount(MOUNT, volume(snapshot=True, cloned_from="w"), "engine-v").read_only
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from consensus.log.features import LEVEL
 from consensus.model.mounts import VolumeMount
 from runtime import labels
 from runtime.engine.base import ContainerSpec
-from runtime.volumes.mounts import mount_of
+from runtime.volumes.mounts import to_engine_mount
 from tests.runtime.volumes.hosts import World
 
 STEPS = ("provide", "create", "check", "start")
@@ -59,7 +59,7 @@ async def test_the_new_volume_has_its_labels_whenever_the_removal_ends(tmp_path,
         await reach("provide")
         names = await host.provider.provide([mount])
         await reach("create")
-        mounts = (mount_of(mount, host.provider.find("v"), names["v"]),)
+        mounts = (to_engine_mount(mount, host.provider.find("v"), names["v"]),)
         engine_id = await host.engine.create(ContainerSpec(name="app", image="i", command=("true",), mounts=mounts))
         await reach("check")
         await host.provider.check(engine_id, [mount])

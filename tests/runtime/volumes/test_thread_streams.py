@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 import trio
 
-from runtime.volumes.thread_streams import ThreadReader, in_turn
+from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 PIECE_BYTES = 32 << 10
 
@@ -25,7 +25,7 @@ class Pieces(AsyncIterator[bytes]):
 
 
 async def test_an_empty_piece_is_not_the_end() -> None:
-    assert [piece async for piece in in_turn(iter([b"a", b"", b"b"]))] == [b"a", b"b"]
+    assert [piece async for piece in iterate_in_thread(iter([b"a", b"", b"b"]))] == [b"a", b"b"]
 
 
 async def test_a_gathering_reader_takes_little_at_first_and_then_a_bounded_amount_per_call() -> None:

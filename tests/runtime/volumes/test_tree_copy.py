@@ -214,7 +214,7 @@ def test_only_files_that_were_quiet_are_not_read_again(trees, monkeypatch):
     descriptor = os.open(source, os.O_RDONLY)
     magic = tree_copy._read_magic(descriptor)
     os.close(descriptor)
-    if magic not in tree_copy._STAMPING:
+    if magic not in tree_copy._RELIABLE_CTIME_FILESYSTEMS:
         pytest.skip("the temporary directory is not on ext4, XFS or btrfs")
     for quiet_s, expected in ((0.0, b"mark"), (3600.0, b"old!")):
         copy = TreeCopy(source, target, quiet_s=quiet_s)

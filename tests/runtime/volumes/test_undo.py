@@ -10,7 +10,7 @@ from consensus import commands as c
 from consensus.model.copy_record import DumpLoad
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.volume import Volume
-from consensus.queries.undo import MOST_COPIES, find_undo
+from consensus.queries.undo import MAX_UNDO_COPIES, find_undo
 from hivemind.orchestrator import undo_copies as expiry
 from runtime.volumes import undo_copies
 from tests.runtime.volumes.hosts import World, pieces_of
@@ -88,7 +88,7 @@ async def test_until_all_nodes_are_upgraded_a_large_volume_is_copied_only_for_co
     host = world.join("a")
     world.feed.accepted(c.CreateVolume(Volume(name="v", created_at_s=1.0)))
     await host.write("v", "monday")
-    monkeypatch.setattr(undo_copies, "MOST_SYNCED_BYTES", 1)
+    monkeypatch.setattr(undo_copies, "MAX_ROUTINE_COPY_BYTES", 1)
     local = tmp_path / "local"
     for text in ("first", "second"):
         write(local, {"page": text})
@@ -126,7 +126,7 @@ async def test_data_on_a_lost_node_never_expires_and_an_undo_returns_to_it(host)
 
 async def test_many_restores_keep_the_oldest_and_the_newest_and_a_full_disk_only_the_newest(host):
     archive = await host.backup("v")
-    kept = [(await restore(host, archive)).id for _ in range(MOST_COPIES + 2)]
+    kept = [(await restore(host, archive)).id for _ in range(MAX_UNDO_COPIES + 2)]
     assert list_ending(host) == sorted(kept[1:3])
     full = NodeCondition(kind=ConditionKind.DISK_FULL, message="full", since_s=1.0)
     host.world.feed.accepted(c.ReportConditions("a", host.world.state.nodes["a"].boot_id, (full,)))

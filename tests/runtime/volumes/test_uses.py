@@ -44,7 +44,7 @@ def uses(engine: PlayedEngine) -> VolumeUses:
 
 async def test_no_container_starts_while_its_volume_is_replaced(uses: VolumeUses) -> None:
     with uses.replacing("v"):
-        await uses.refuse_users("v")
+        await uses.require_unused("v")
         with (
             pytest.raises(VolumeBusy, match="waits for volume 'v', which is being restored"),
             uses.starting(["w", "v"]),
@@ -58,9 +58,9 @@ async def test_no_container_starts_while_its_volume_is_replaced(uses: VolumeUses
 
 async def test_a_volume_is_not_replaced_while_a_container_starts(uses: VolumeUses) -> None:
     with uses.starting(["v"]), uses.replacing("v"), pytest.raises(VolumeBusy, match="is being started"):
-        await uses.refuse_users("v")
+        await uses.require_unused("v")
     with uses.replacing("v"):
-        await uses.refuse_users("v")
+        await uses.require_unused("v")
 
 
 @pytest.mark.parametrize(("status", "busy"), [("running", True), ("paused", True), ("exited", False)])
@@ -71,15 +71,15 @@ async def test_a_volume_is_not_replaced_while_a_container_runs(
     with uses.replacing("v"):
         if busy:
             with pytest.raises(VolumeBusy, match=r"used by web\.1: scale its apps to 0"):
-                await uses.refuse_users("v")
+                await uses.require_unused("v")
         else:
-            await uses.refuse_users("v")
+            await uses.require_unused("v")
 
 
 @pytest.mark.parametrize("access", ["writes", "reads"])
 async def test_a_container_whose_task_is_forgotten_still_uses_its_volume(uses, engine, access):
     engine.found = [Found("running", {labels.TASK: "gone.1"}, **{access: frozenset({"copy-of-v"})})]
     with uses.replacing("v"), pytest.raises(VolumeBusy, match=r"used by gone\.1"):
-        await uses.refuse_users("v")
+        await uses.require_unused("v")
     with uses.replacing("w"):
-        await uses.refuse_users("w")
+        await uses.require_unused("w")

@@ -98,7 +98,7 @@ class Steps:
 
     def __init__(self, patch, engine, number, interrupt):
         self.taken, self._number, self._interrupt = [], number, interrupt
-        call, insist = engine._call, adoptions.insist
+        call, insist = engine._call, adoptions.retry_until_committed
 
         async def call_engine(method, subject):
             if method in CHANGES:
@@ -112,7 +112,7 @@ class Steps:
             return outcome
 
         patch.setattr(engine, "_call", call_engine)
-        patch.setattr(adoptions, "insist", propose)
+        patch.setattr(adoptions, "retry_until_committed", propose)
 
     @property
     def has_interrupted(self):

@@ -81,7 +81,7 @@ def test_the_keys_that_replace_those_of_a_stolen_node_reach_only_a_new_repositor
     assert "can decrypt the backup repository" in owner.init()
     assert "can decrypt the backup repository" in owner.run("backup", "run", fails=True)
     assert len(owner.read("backup", "ls")) == 2
-    wait_until(lambda: "backup-failed" in owner.run("alert", "ls"), 2 * state_backups.CHECK_S, poll_s=10)
+    wait_until(lambda: "backup-failed" in owner.run("alert", "ls"), 2 * state_backups.BATCH_INTERVAL_S, poll_s=10)
     assert set(old.glob("*/*/state/*")) == states
 
     owner.target = tmp_path / "new"

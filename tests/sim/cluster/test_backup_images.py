@@ -14,7 +14,7 @@ from hivemind.node import image_parts
 from runtime.engine.base import HOLDER_IMAGE, ImageRef
 from runtime.engine.errors import EngineBusy, ImageNotFound
 from runtime.engine.registry_client import RegistryClient, RegistryError
-from runtime.registry.blobs import digest_of
+from runtime.registry.blobs import compute_digest
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.images import image_archive, image_config
 from tests.support.simulated.engine import SimulatedEngine
@@ -38,7 +38,7 @@ class Site(Owner):
         self.init()
 
     def push(self, tag, content):
-        self.tags[tag] = digest_of(content.encode())
+        self.tags[tag] = compute_digest(content.encode())
         self.layers[self.tags[tag]] = content
         return f"{tag}@{self.tags[tag]}"
 

@@ -7,8 +7,8 @@ import yaml
 from msgspec.structs import replace
 
 from consensus.store.state import State
-from hivemind.backups.verify_driver import VerifyDriver
-from hivemind.backups.verify_run import VerifyRun
+from hivemind.backups.verify_driver import RestoreTestDriver
+from hivemind.backups.verify_run import RestoreTestRun
 from runtime.node.node_vitals import NodeVitals
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.waiting import wait_until
@@ -67,16 +67,16 @@ async def crash(_process):
 
 @pytest.fixture
 def shop(simulate, tmp_path, monkeypatch):
-    replicas, run = [], VerifyDriver.run
+    replicas, run = [], RestoreTestDriver.run
 
     async def note_replica(driver):
         replicas.append(driver._fsm)
         await run(driver)
 
-    monkeypatch.setattr(VerifyDriver, "run", note_replica)
+    monkeypatch.setattr(RestoreTestDriver, "run", note_replica)
     shop = Shop(simulate(nodes=1), tmp_path)
     shop.replicas = replicas
-    monkeypatch.setattr(VerifyRun, "_read_vitals", lambda _: {shop.cluster.node(1).name: shop.vitals})
+    monkeypatch.setattr(RestoreTestRun, "_read_node_metrics", lambda _: {shop.cluster.node(1).name: shop.vitals})
     shop.release("1")
     shop.find_rows().write_text("monday")
     return shop

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, PROGRAMS, STORY, Stack, service
 from tests.sim.cluster.test_scheduled_services import describe
 from tests.support.simulated.cluster import SimulatedCluster
@@ -118,7 +118,7 @@ def test_a_scheduled_service_and_flags(stack):
 )
 def test_a_mistake_starts_nothing(stack, words):
     stack.write({"db": server("db"), "web": server("web", depends_on=["db"])})
-    run(stack, *words, code=Exit.USAGE)
+    run(stack, *words, code=ExitCode.USAGE)
     assert stack.count_running() == {}
 
 

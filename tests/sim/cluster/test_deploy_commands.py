@@ -7,7 +7,7 @@ import json
 import pytest
 
 from hivemind.deploying import watch
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.sim.cluster import test_whole_deploys
 from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, STORY, service
 from tests.sim.cluster.test_whole_deploys import deploy, list_changes, server
@@ -31,7 +31,7 @@ def test_ctrl_c_stops_watching_and_the_named_command_resumes(stack, monkeypatch)
     deploy(stack, {"web": server("web")})
     with monkeypatch.context() as patch:
         patch.setattr(watch, "_poll", interrupt)
-        text = deploy(stack, {"front": SLOW}, code=Exit.INTERRUPTED)
+        text = deploy(stack, {"front": SLOW}, code=ExitCode.INTERRUPTED)
     resume, cancel = text.split("`")[-4::2]
     assert cancel == f"hivemind stack cancel {stack.name} --deploy 2"
     for words in (("ls",), ("info", stack.name)):
@@ -51,7 +51,7 @@ def test_the_timeout_only_ends_the_wait_and_cancel_rolls_back(stack):
     assert "Rolled back stack" in stack.run(*text.split("`")[-2].split()[1:])
     assert list_changes(stack, old) == []
     assert "cancelled by admin" in stack.run("stack", "wait", stack.name, code=1)
-    assert "cannot be cancelled" in stack.run("stack", "cancel", stack.name, code=Exit.CONFLICT)
+    assert "cannot be cancelled" in stack.run("stack", "cancel", stack.name, code=ExitCode.CONFLICT)
 
 
 def test_progress_renews_the_timeout(stack):
@@ -121,8 +121,10 @@ def test_the_history_names_what_changed_and_a_rollback_restores_any_deploy(stack
     table = stack.run("stack", "history", stack.name)
     assert ("rollback to 1" in table, "update web (" in table, "delete old" in table) == (True, True, True), table
     assert stack.run("stack", "history", stack.name, "-q").split() == ["4", "3", "2", "1"]
-    assert "has no deploy 9" in stack.run("stack", "rollback", stack.name, "--to", "9", code=Exit.NOT_FOUND)
-    assert "either COMMIT or --to" in stack.run("stack", "rollback", stack.name, "abc", "--to", "1", code=Exit.USAGE)
+    assert "has no deploy 9" in stack.run("stack", "rollback", stack.name, "--to", "9", code=ExitCode.NOT_FOUND)
+    assert "either COMMIT or --to" in stack.run(
+        "stack", "rollback", stack.name, "abc", "--to", "1", code=ExitCode.USAGE
+    )
 
 
 def test_force_recreate_restarts_the_apps_in_the_same_deploy(stack, monkeypatch):

@@ -16,7 +16,7 @@ import trio
 from api.app import Api
 from api.formats.compose.loader.loading import load
 from hivemind.deploying import watch
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.support.leaders import catch_up, leader, wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.pipelines import OPTIONS, serve_runs
@@ -148,7 +148,13 @@ class Shop:
         self.output += run["message"]
         if "exited with code -9" in run["message"]:
             raise Killed
-        return 0 if run["status"] == "success" else Exit.CONFLICT if "superseded" in run["message"] else Exit.GENERAL
+        return (
+            0
+            if run["status"] == "success"
+            else ExitCode.CONFLICT
+            if "superseded" in run["message"]
+            else ExitCode.GENERAL
+        )
 
     def observe(self):
         """Wait for the last deploy. Return the statuses of all, the running versions, and who has the port."""
@@ -255,10 +261,10 @@ NEW = ["succeeded", "succeeded"], {"api": "2", "front": "2"}, ["front"]
 NEWER = ["succeeded", "superseded", "succeeded"], {"api": "3", "site": "3"}, ["site"]
 SCENARIOS = {
     "success": (Fault.do_nothing, 0, NEW),
-    "broken rename": (Fault.do_nothing, Exit.GENERAL, OLD),
+    "broken rename": (Fault.do_nothing, ExitCode.GENERAL, OLD),
     "killed client": (Fault.kill_client, KILLED, NEW),
     "lost response": (Fault.lose_response, 0, NEW),
-    "overlapping deploy": (Fault.overlap, Exit.CONFLICT, NEWER),
+    "overlapping deploy": (Fault.overlap, ExitCode.CONFLICT, NEWER),
     "killed leader": (Fault.kill_leader, 0, NEW),
 }
 """The fault, the exit code of the client, and the state at the end."""
@@ -373,6 +379,6 @@ def test_a_run_that_times_out_says_that_its_deploy_continues(shop):
     body = {"repository_url": shop.git.url, "stack_config": {"path": shop.name}, "run_config": {"timeout": "20m"}}
     with shop.cluster.client(1) as client:
         client.put(f"/api/stacks/{shop.name}/source", json=body).raise_for_status()
-    assert shop.wait_for_run() == Exit.GENERAL
+    assert shop.wait_for_run() == ExitCode.GENERAL
     assert "timed out after 20m; deploy 1 continues" in shop.output
     assert shop.cli("stack", "wait", shop.name, "--timeout", "1h") == 0

@@ -12,9 +12,9 @@ import yaml
 from msgspec.structs import replace
 
 from hivemind.alerting.senders import Senders
-from hivemind.node.parts import Parts
+from hivemind.node.parts import Components
 from hivemind.recovery import state_backups
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from runtime.backups.clusters import incarnations
 from tests.sim.cluster.test_append_only_backups import run_offline
 from tests.support.simulated.cluster import SimulatedCluster, current_node
@@ -91,8 +91,8 @@ class Site:
 
 @pytest.fixture
 def site(simulate, tmp_path, monkeypatch):
-    monkeypatch.setattr(state_backups, "CHECK_S", 2.0)
-    monkeypatch.setattr(state_backups, "WATCH_S", 5.0)
+    monkeypatch.setattr(state_backups, "BATCH_INTERVAL_S", 2.0)
+    monkeypatch.setattr(state_backups, "REPOSITORY_CHECK_INTERVAL_S", 5.0)
     site = Site(simulate(nodes=1), tmp_path)
     site.deploy("shop")
     site.write("first")
@@ -114,7 +114,7 @@ def test_three_nodes_are_restored_onto_one_and_nothing_starts_on_empty_data(simu
     site.deploy("unsaved")
     site.deploy("unsaved-anonymous", volumes=["/data"])
     site.run("user", "create", "ann", "--password", "a long password", "--role", "viewer")
-    time.sleep(state_backups.CHECK_S + 5)
+    time.sleep(state_backups.BATCH_INTERVAL_S + 5)
     site.lose()
 
     output = site.restore(status=1)
@@ -204,7 +204,7 @@ def test_production_stays_current_after_a_recovery_drill(site):
 def outbound(monkeypatch):
     """By name, the nodes that have started each part for clouds, git tracking, image updates and exports."""
     names = ("node-pools", "cloud-machines", "cloud-addresses", "pipelines", "pipeline-polling", "image-updates")
-    nodes, list_parts = {name: set() for name in (*names, "log-export", "trace-export")}, Parts.list_parts
+    nodes, list_parts = {name: set() for name in (*names, "log-export", "trace-export")}, Components.list_components
 
     async def run(part):
         nodes[part.name].add(current_node.get().number)
@@ -213,7 +213,7 @@ def outbound(monkeypatch):
     def list_watched(parts):
         return [replace(each, run=partial(run, each)) if each.name in nodes else each for each in list_parts(parts)]
 
-    monkeypatch.setattr(Parts, "list_parts", list_watched)
+    monkeypatch.setattr(Components, "list_components", list_watched)
     return nodes
 
 
@@ -246,7 +246,7 @@ def test_a_rehearsal_writes_nothing_sends_nothing_and_runs_no_jobs(outbound, sit
     assert senders == {1}
     assert outbound == {name: {1} for name in outbound}
     assert "rehearsal" in site.list_alerts()
-    assert "rehearsal" in site.run("backup", "run", status=Exit.CONFLICT)
+    assert "rehearsal" in site.run("backup", "run", status=ExitCode.CONFLICT)
     assert [each.argv[0] for each in site.cluster.list_running()] == ["keep"]
     assert site.starts == [("shop 1", ["first"])]
     assert {path: path.stat().st_mtime_ns for path in (site.folder / "repository").rglob("*")} == before

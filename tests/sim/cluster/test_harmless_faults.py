@@ -145,7 +145,7 @@ def test_a_passing_disturbance_changes_no_leader_or_voter_and_raises_no_alert(si
     assert leader(cluster) is first
     before, raised = read_leadership(cluster), []
     for kind in (RaiseAlert, MarkUnreachable):
-        cluster.replace_apply(kind, partial(record, raised, apply.apply_function(kind)))
+        cluster.replace_apply(kind, partial(record, raised, apply.get_handler(kind)))
     disturb(cluster, first, other)
     wait_all_voting(cluster)
     assert write(cluster, other.number).status_code == 201

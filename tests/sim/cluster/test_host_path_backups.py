@@ -240,7 +240,7 @@ def test_a_host_path_is_read_and_restored_on_the_node_that_mounts_it(simulate, t
 
 @pytest.mark.parametrize("is_asked", [True, pytest.param(False, marks=pytest.mark.soak)])
 def test_an_empty_server_gets_a_host_path_on_request(simulate, tmp_path, monkeypatch, is_asked):
-    monkeypatch.setattr(state_backups, "CHECK_S", 2.0)
+    monkeypatch.setattr(state_backups, "BATCH_INTERVAL_S", 2.0)
     (home := tmp_path / "home").mkdir()
     site, path = Site(simulate(nodes=1), home), tmp_path / "srv/shop/media"
     write(path, {"photo": "one"})

@@ -10,7 +10,7 @@ import httpx2
 import pytest
 import trio
 
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.support.cli import command_line
 from tests.support.leaders import catch_up, followers, leader, wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster
@@ -89,7 +89,7 @@ def test_jobs_on_the_command_line(three: SimulatedCluster) -> None:
     assert "b" in json.loads(hivemind("job", "info", "cli", "-o", "json"))["spec"]["env"]["A"]
     assert set(codes) == {0}
     assert "has not finished; stop it first" in hivemind("job", "delete", "cli", run_id)
-    assert codes[-1] == Exit.CONFLICT
+    assert codes[-1] == ExitCode.CONFLICT
     codes.clear()
     hivemind("job", "stop", "cli", run_id)
     wait_until(lambda: "stopped" in hivemind("job", "runs", "cli", run_id), 30, "it has stopped", poll_s=0.3)

@@ -72,7 +72,7 @@ def test_an_ignored_condition_is_found(simulate, monkeypatch):
 @pytest.mark.parametrize("pattern", ["idempotency: ", ".* no order explains"])
 def test_an_ignored_idempotency_key_is_found(simulate, monkeypatch, pattern):
     monkeypatch.setattr(dispatcher, "is_keyed", lambda *_: False)
-    monkeypatch.setattr(origin, "_remembered", lambda *_: None)
+    monkeypatch.setattr(origin, "_find_stored_outcome", lambda *_: None)
     wait_for_violation(start(simulate), pattern)
 
 

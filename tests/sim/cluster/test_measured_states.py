@@ -17,7 +17,7 @@ import pytest
 import trio
 
 from runtime.health import sockets
-from runtime.health.port_verdict import Listener, Sighting
+from runtime.health.port_verdict import Listener, SocketSnapshot
 from tests.support.apps import containers, delete
 from tests.support.rollouts import wait_ended
 from tests.support.simulated.cluster import SimulatedCluster
@@ -52,10 +52,10 @@ async def listen(process: Process) -> int:
     return 1
 
 
-def inspect_sockets(container: Any) -> Sighting:
+def inspect_sockets(container: Any) -> SocketSnapshot:
     ports = [port for port in container.port_map.values() if (container.address, port) in listening]
     cpu_s = next(cpu_readings)
-    return Sighting(frozenset(Listener("tcp", IPv4Address(container.address), port) for port in ports), cpu_s)
+    return SocketSnapshot(frozenset(Listener("tcp", IPv4Address(container.address), port) for port in ports), cpu_s)
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ class Machines:
     def __init__(self, monkeypatch):
         self.boots, self.commands, self.down, self.most_down = Counter(), [], set(), 0
         self.down_s, self.delay_s, self.failure, self.dead = 8.0, 0.0, "", set()
-        monkeypatch.setattr(machine, "read_boot", lambda: f"boot-{self.boots[current_node.get().name]}")
+        monkeypatch.setattr(machine, "read_boot_id", lambda: f"boot-{self.boots[current_node.get().name]}")
         monkeypatch.setattr(machine, "run_command", self._run_command)
 
     async def _run_command(self, command):

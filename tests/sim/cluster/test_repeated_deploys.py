@@ -12,7 +12,7 @@ import trio
 import yaml
 
 from hivemind.dashboard import static_files
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from hivemind.watching.changes import CREDENTIAL, PUBLIC
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
@@ -162,7 +162,7 @@ def test_the_list_of_stacks_shows_a_deploy_that_was_taken_back_until_the_next_on
     listed = stack.run("stack", "ls")
     assert "deploy_failed" in listed
     assert "deploy 2 failed and was rolled back: web failed to start" in listed
-    assert "no deploy to roll back" in stack.run("stack", "rollback", stack.name, code=Exit.CONFLICT)
+    assert "no deploy to roll back" in stack.run("stack", "rollback", stack.name, code=ExitCode.CONFLICT)
     stack.write(good)
     stack.deploy()
     assert "MESSAGE" not in stack.run("stack", "ls")

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from api.restores.contents import collect_contents
 from consensus.model.alert import AlertKind
 from consensus.queries.restores import find_newest_restore, is_closed
-from hivemind.node.parts import Parts
+from hivemind.node.parts import Components
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic import reading, walk
 from runtime.backups.restore import fetch
@@ -39,13 +39,13 @@ class Shop(Owner):
     """
 
     def __init__(self, simulate, home, patch, nodes):
-        self.starts, self.broken, self._deps, make_parts = [], set(), {}, Parts.__init__
+        self.starts, self.broken, self._deps, make_parts = [], set(), {}, Components.__init__
 
         def note_deps(parts, core, membership):
             make_parts(parts, core, membership)
             self._deps[core.node_id] = parts.api.services.deps
 
-        patch.setattr(Parts, "__init__", note_deps)
+        patch.setattr(Components, "__init__", note_deps)
         super().__init__(simulate(nodes=nodes, programs={"serve": self._serve}), home)
         wait_all_voting(self.cluster)
 
@@ -463,7 +463,7 @@ def test_a_restore_can_skip_the_migrations(open_shop):
 
 
 def test_a_node_that_cannot_leave_with_the_data_for_an_undo_raises_an_alert(open_shop, monkeypatch):
-    monkeypatch.setattr(problems, "LASTING_S", 5.0)
+    monkeypatch.setattr(problems, "PERSISTENT_AFTER_S", 5.0)
     shop = open_shop(nodes=3)
     shop.release("one")
     shop.back_up()

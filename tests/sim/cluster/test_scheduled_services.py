@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, PROGRAMS, STORY, Stack, service
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
@@ -85,7 +85,7 @@ def test_failed_without_a_rollback_the_job_waits_and_says_so(stack, needs):
     stack.write(release(2, "false", needs))
     stack.run("stack", "deploy", "-f", stack.file, "--detach")
     time.sleep(30)
-    refusal = stack.run("job", "run", "tick", "-n", stack.name, code=Exit.CONFLICT)
+    refusal = stack.run("job", "run", "tick", "-n", stack.name, code=ExitCode.CONFLICT)
     assert "waits for " in refusal
     assert "migrate (0 of 1 completed)" in refusal
     assert "migrate (0 of 1 completed)" in stack.run("stack", "info", stack.name)

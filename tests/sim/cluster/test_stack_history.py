@@ -8,7 +8,7 @@ import time
 import pytest
 
 from hivemind.recovery import state_backups
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.sim.cluster.test_disaster_recovery import Site
 from tests.support.simulated.faults import Faults
 from tests.support.simulated.pipelines import OPTIONS, serve_runs
@@ -57,7 +57,7 @@ class Blog(Site):
 
 @pytest.fixture
 def blog(simulate, tmp_path, monkeypatch):
-    monkeypatch.setattr(state_backups, "CHECK_S", 2.0)
+    monkeypatch.setattr(state_backups, "BATCH_INTERVAL_S", 2.0)
     (tmp_path / "git").mkdir()
     with serve_runs(tmp_path / "git") as (git, _):
         yield Blog(simulate(nodes=1, options=OPTIONS), tmp_path, git)
@@ -77,13 +77,13 @@ def test_one_history_one_status_and_a_rollback_without_git(blog, tmp_path):
     steps = [line.partition(":")[0] for line in blog.run("stack", "logs", "blog", "--entry", "2").splitlines()]
     assert list(dict.fromkeys(steps)) == ["clone", "deploy", "result"]
     assert "compose.yaml" in blog.run("stack", "logs", "blog", "--entry", "2.1")
-    assert "has no entry '9'" in blog.run("stack", "logs", "blog", "--entry", "9", status=Exit.NOT_FOUND)
+    assert "has no entry '9'" in blog.run("stack", "logs", "blog", "--entry", "9", status=ExitCode.NOT_FOUND)
 
     (tmp_path / "git").rename(tmp_path / "gone")
     output = blog.run("stack", "rollback", "blog", "--to", "1", "-d")
     assert "differ from deploy 1, and keep their current values: GREETING;" in output
     assert "build 2.2" in blog.settle()["message"]
-    assert "--exact needs --to" in blog.run("stack", "rollback", "blog", "--exact", status=Exit.USAGE)
+    assert "--exact needs --to" in blog.run("stack", "rollback", "blog", "--exact", status=ExitCode.USAGE)
     blog.run("stack", "rollback", "blog", "--to", "1", "--exact")
     assert blog.list_versions() == ["one good"]
     assert blog.read("pipeline", "info", "blog/blog")["stack_config"]["variables"] == {"GREETING": "good"}
@@ -129,7 +129,7 @@ def test_a_restore_reports_its_commit_and_a_disaster_recovery_catches_up(blog):
     blog.run("backup", "undo", "blog")
     assert (blog.stack["source"]["commit_hash"], blog.stack["summary"]["status"]) == (second, "running")
 
-    time.sleep(state_backups.CHECK_S + 5)
+    time.sleep(state_backups.BATCH_INTERVAL_S + 5)
     blog.lose()
     assert f"This undoes deploy 2 (commit {second[:10]})" in blog.restore()
     blog.settle()

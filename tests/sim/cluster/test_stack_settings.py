@@ -11,7 +11,7 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from api.formats.compose.loader.built_images import MARKER
+from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.formats.compose.loader.loading import load
 from consensus.model.secret_references import expand
 from hivemind.cli.main import cli
@@ -308,7 +308,9 @@ def test_build_settings_are_saved_for_the_next_deploy_and_roll_back_with_it(shop
 def test_a_generated_service_does_not_repeat_the_stack_variables(shop):
     shop.env("set", "--secret", "TOKEN=stack-secret")
     web = BOX | {"command": ["serve", "web"], "env_file": [{"path": ".env", "required": False}]}
-    shop.file.write_text(f"{MARKER}\n{json.dumps({'services': {'web': web | {'environment': {'PORT': '80'}}}})}")
+    shop.file.write_text(
+        f"{GENERATED_MARKER}\n{json.dumps({'services': {'web': web | {'environment': {'PORT': '80'}}}})}"
+    )
     shop.run("stack", "deploy", shop.name, "-f", shop.file)
     assert list(shop.list_variables()) == [(None, "TOKEN"), ("web", "PORT")]
     rows = json.loads(shop.env("ls", "--service", "web", "-o", "json"))

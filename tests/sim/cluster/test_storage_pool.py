@@ -14,7 +14,7 @@ from tests.support.waiting import wait_until
 def test_a_node_says_why_it_has_no_pool_until_it_can_have_one_and_makes_none(simulate, monkeypatch):
     answers = [support.Support(problem="the kernel has no btrfs")]
     looks = []
-    monkeypatch.setattr(support, "examine", lambda *place: looks.append(place) or answers[-1])
+    monkeypatch.setattr(support, "detect_support", lambda *place: looks.append(place) or answers[-1])
     cluster = simulate(nodes=1)
     node = cluster.node(1)
 

@@ -26,7 +26,7 @@ DIVERGING_APP = "odd"
 def odd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimulatedCluster]:
     """Three nodes, of which the third applies one command differently, as with a mixed version or bad memory."""
     cluster = SimulatedCluster(data_dir=tmp_path_factory.mktemp("odd"), options=["--preset", "local"])
-    deploy_correctly = apply.apply_function(DeployApp)
+    deploy_correctly = apply.get_handler(DeployApp)
 
     def deploy_differently(draft, command):
         outcome = deploy_correctly(draft, command)

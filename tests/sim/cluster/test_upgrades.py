@@ -139,9 +139,9 @@ def test_refusals_name_their_reason_and_change_nothing(cluster, machines: Machin
     [("refused", "no space left"), ("ignored", "reports no upgrade"), ("gone", "has not come back")],
 )
 def test_it_stops_at_a_node_that_fails(cluster, machines: Machines, monkeypatch, outcome: str, reason: str) -> None:
-    monkeypatch.setattr(rollout, "LONGEST_SWAP_S", 5.0)
+    monkeypatch.setattr(rollout, "MAX_SWAP_DURATION_S", 5.0)
     monkeypatch.setattr(rollout, "SETTLE_S", 10.0)
-    monkeypatch.setattr(rollout, "_UNBEGUN_S", 5.0)
+    monkeypatch.setattr(rollout, "_SWAP_START_TIMEOUT_S", 5.0)
     chief, (second, source) = leader(cluster), followers(cluster)
     machines[source.number].install(NEW)
     machines[second.number].outcome = outcome
@@ -156,7 +156,9 @@ def test_it_stops_when_the_new_program_brings_a_failing_part(cluster, machines: 
     chief, (second, source) = leader(cluster), followers(cluster)
     monkeypatch.setattr(rollout, "SETTLE_S", 5.0)
     monkeypatch.setattr(
-        plan, "list_failing_parts", lambda _: [(second.name, "old"), *[(second.name, "proxy")] * bool(machines.swaps)]
+        plan,
+        "list_failing_components",
+        lambda _: [(second.name, "old"), *[(second.name, "proxy")] * bool(machines.swaps)],
     )
     machines[source.number].install(NEW)
     report = upgrade(cluster, source.number, code=1)

@@ -12,7 +12,7 @@ import trio
 from api.app import Api
 from api.http.errors import RateLimited
 from api.http.responses import make_error_reply
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from tests.support.leaders import leader, wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster
 
@@ -143,4 +143,4 @@ def test_the_timeout_of_a_command_holds_during_an_outage(cluster, monkeypatch):
     done = cluster.cli(fault.number, "app", "deploy", "--name=late", "--image=web", "--timeout=8", "--", "sleep", "900")
     took_s = time.monotonic() - began_s
     fault.finish(cluster)
-    assert (done.returncode, took_s < OUTAGE_S) == (Exit.CONNECTION, True), done.stderr
+    assert (done.returncode, took_s < OUTAGE_S) == (ExitCode.CONNECTION, True), done.stderr

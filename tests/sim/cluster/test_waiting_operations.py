@@ -124,14 +124,14 @@ def test_a_restore_plans_again_if_a_service_is_deleted_during_its_last_check(ope
     shop.release("new", extra={})
     slow_down_fetches(monkeypatch, 3)
     shop.restore("--detach")
-    rehearse, planned = swap.rehearse, []
+    rehearse, planned = swap.dry_run_atomically, []
 
     async def rehearse_late(*arguments, **options):
         planned.append(True)
         await trio.sleep(5)
         return await rehearse(*arguments, **options)
 
-    monkeypatch.setattr(swap, "rehearse", rehearse_late)
+    monkeypatch.setattr(swap, "dry_run_atomically", rehearse_late)
     wait_until(lambda: planned, 60, "the plan", poll_s=0.1)
     shop.run("app", "delete", "extra", "-n", "shop")
     restore = shop.wait_restored()

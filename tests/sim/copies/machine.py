@@ -19,16 +19,16 @@ from consensus import commands as c
 from consensus.log.errors import ConsensusError, OutcomeUnknown
 from consensus.model.copy_record import CopyName
 from consensus.model.node import NodeStatus
-from consensus.model.task import HOLDER
+from consensus.model.task import NETWORK_HOLDER
 from consensus.model.volume_group import SYNC_INTERVAL_S, Mirror, StoragePoolReport
 from consensus.queries.copy_records import find_live_copy
-from hivemind.orchestrator.volumes.keeper import VolumeKeeper
+from hivemind.orchestrator.volumes.keeper import VolumeController
 from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.network.overlay.attachment import NetworkNotReady
 from runtime.volumes.fence.grants import Grants
-from runtime.volumes.fence.interface import Enforced, FenceError, Timer
-from runtime.volumes.fence.keeper import FenceKeeper
+from runtime.volumes.fence.interface import EnforcedFence, FenceError, Timer
+from runtime.volumes.fence.keeper import FenceController
 from runtime.volumes.fence.promises import Promises
 from runtime.volumes.mirrors.handover import HandoverSteps
 from runtime.volumes.mirrors.images import PULL_IMAGES
@@ -90,7 +90,7 @@ class Fence:
         return not self.volumes or trio.current_time() < self.until_s
 
     def read(self):
-        return Enforced(self.volumes, max(0.0, self.until_s - trio.current_time()))
+        return EnforcedFence(self.volumes, max(0.0, self.until_s - trio.current_time()))
 
     def start_timer(self, length_s):
         return Timer(0, trio.current_time() + length_s / self._rate)
@@ -204,7 +204,7 @@ class Machine:
         async with trio.open_nursery() as nursery:
             self.member = member = Member(self._network, self, nursery)
             self._uses = VolumeUses(self, {}, partial(self._list_mounts, member), partial(self._find_copy, member))
-            self._keeper = FenceKeeper(
+            self._keeper = FenceController(
                 node_id=self.name,
                 cluster_id="c1",
                 fsm=member,
@@ -219,7 +219,7 @@ class Machine:
                 ),
                 caught_up=member.caught_up.wait,
             )
-            leader = VolumeKeeper(
+            leader = VolumeController(
                 member, LeaderProposer(member), member, member, lambda: WALL_START_S + trio.current_time()
             )
             self._links = []
@@ -271,7 +271,7 @@ class Machine:
     def running(self):
         return self.containers
 
-    def note_fence(self, task_id, *, is_closed):
+    def on_fence_change(self, task_id, *, is_closed):
         pass
 
     async def list(self, labels, *, seen=()):
@@ -338,7 +338,7 @@ class Machine:
     async def _start_task(self, member, task):
         if task.id not in member.state.tasks:
             return
-        spec, holder = member.state.resolve_spec(task), labels.beside(task.id, HOLDER)
+        spec, holder = member.state.resolve_spec(task), labels.side_container_id(task.id, NETWORK_HOLDER)
         names = [mount.name for mount in spec.all_volumes]
         copies = [find_live_copy(member.state, name, self.name) for name in names]
         if None in copies or any(each.writes for each in self.containers.values()):

@@ -1,4 +1,4 @@
-"""A machine whose containers are PostgreSQL servers, and whose daemon runs the product's `Confirmation` for them,
+"""A machine whose containers are PostgreSQL servers, and whose daemon runs the product's `SyncReplication` for them,
 or its `Fallback` while it cannot log in.
 
 The server, its WAL and `runtime.databases.receivers` are models. As in the product, no daemon is on the way of a
@@ -19,10 +19,10 @@ from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import find_stream
 from consensus.queries.volume_groups import find_group
 from consensus.replica.attempts import try_command
-from runtime.databases.confirmation import Confirmation, ConfirmationDeps, name_standby
+from runtime.databases.confirmation import SyncReplication, SyncReplicationDeps, name_standby
 from runtime.databases.fallback import Fallback
-from runtime.databases.postmaster import Sighting
-from runtime.databases.server import Progress, Receiver
+from runtime.databases.postmaster import ObservedServer
+from runtime.databases.server import Receiver, ReplicationProgress
 from runtime.databases.services import WHOLE
 from runtime.databases.session import SessionLost
 from runtime.volumes.results import VolumeUnreachable
@@ -82,7 +82,7 @@ class Settings:
 
 
 class Server:
-    """One run of a container, as `confirmation.Commits` and `fallback.ServerProcess`.
+    """One run of a container, as `confirmation.ReplicationServer` and `fallback.ServerProcess`.
 
     Attributes:
         followed: the receiver that sessions wait for. They learn of a new setting late.
@@ -147,7 +147,9 @@ class Server:
 
     async def inspect(self):
         await self.machine.wait_awake()
-        return Sighting(names_receiver=bool(self.data.standby), waiters=self._waiters) if self.is_running else None
+        return (
+            ObservedServer(names_receiver=bool(self.data.standby), waiters=self._waiters) if self.is_running else None
+        )
 
     async def release(self):
         await self.machine.wait_awake()
@@ -169,7 +171,7 @@ class Server:
                 flushed=connection.flushed * RECORD_BYTES,
                 replied=str(connection.replies),
             )
-        seen = Progress(
+        seen = ReplicationProgress(
             position=len(data.wal) * RECORD_BYTES,
             standby=data.standby,
             receiver=receiver,
@@ -256,7 +258,7 @@ class DatabaseMachine(Machine):
         report = c.ReportDatabase("db", self.name, facts)
         if member.state.databases["db"].data != facts and not (await try_command(member, report)).is_accepted:
             return
-        deps = ConfirmationDeps(
+        deps = SyncReplicationDeps(
             node_id=self.name,
             get_state=lambda: member.state,
             proposer=SimpleNamespace(propose=partial(self._propose, member)),
@@ -266,7 +268,7 @@ class DatabaseMachine(Machine):
             is_unfenced=lambda: False,
         )
         try:
-            await Confirmation("db", server, deps).run()
+            await SyncReplication("db", server, deps).run()
         except* SessionLost:
             pass
         fallback = Fallback("db", server, deps, _has_engine)

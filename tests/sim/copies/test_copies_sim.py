@@ -346,7 +346,7 @@ def skip_confirmation(monkeypatch):
 
 
 def forget_promises(monkeypatch):
-    monkeypatch.setattr(Promises, "_measure_rest_s", lambda self, key: -1000.0)
+    monkeypatch.setattr(Promises, "_remaining_s", lambda self, key: -1000.0)
 
 
 def start_timers_after_the_answer(monkeypatch):

@@ -18,11 +18,11 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.apply import draft, volume_writer
 from consensus.model.volume_settings import VolumeSettings
-from consensus.queries.databases import find_confirmer
+from consensus.queries.databases import find_synchronous_node
 from consensus.queries.volume_groups import find_policy
 from hivemind.orchestrator.volumes import failover
 from runtime.databases import confirmation, fallback
-from runtime.databases.confirmation import Confirmation
+from runtime.databases.confirmation import SyncReplication
 from tests.sim.copies.postgres import DatabaseMachine, Settings
 from tests.sim.copies.test_copies_sim import LOSSES, VOLUMES, WRITE_EVERY_S, World, simulate
 
@@ -52,7 +52,7 @@ class DatabaseWorld(World):
 
     @property
     def confirmer(self):
-        return find_confirmer(self.state, self.state.databases["db"])
+        return find_synchronous_node(self.state, self.state.databases["db"])
 
     @property
     def stream(self):
@@ -242,11 +242,11 @@ def test_thousands_of_histories(monkeypatch, history):
 
 
 def go_alone_before_the_record(monkeypatch):
-    monkeypatch.setattr(confirmation, "needs_no_record", lambda *_: True)
+    monkeypatch.setattr(confirmation, "may_commit_without_record", lambda *_: True)
 
 
 def release_before_the_record(monkeypatch):
-    monkeypatch.setattr(fallback, "needs_no_record", lambda *_: True)
+    monkeypatch.setattr(fallback, "may_commit_without_record", lambda *_: True)
 
 
 def trust_a_new_replica(monkeypatch):
@@ -258,7 +258,7 @@ def confirm_without_a_round(monkeypatch):
     async def deliver(self, stream):
         await trio.lowlevel.checkpoint()
 
-    monkeypatch.setattr(Confirmation, "_deliver_round", deliver)
+    monkeypatch.setattr(SyncReplication, "_deliver_round", deliver)
 
 
 def promote_any_mirror(monkeypatch):

@@ -17,7 +17,7 @@ from consensus.model.ownership import Person
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.model.user import Role
-from consensus.queries.authors import find_author_rights
+from consensus.queries.authors import find_author_permissions
 from consensus.queries.image_updates import list_rolled_back
 from consensus.queries.restores import find_newest_restore
 from hivemind.cli.commands.stacks.deploys import _merge_runs
@@ -109,7 +109,7 @@ async def test_a_restore_is_admitted_like_a_deploy(clock, world):
 
     assert await restores.begin(privileged) is None
     await restores.reach("succeeded")
-    assert find_author_rights(world.fsm.state, world.fsm.state.secrets["shop/hers"]) == "cluster"
+    assert find_author_permissions(world.fsm.state, world.fsm.state.secrets["shop/hers"]) == "cluster"
 
 
 @pytest.mark.parametrize("start_s", [30, 400])

@@ -88,7 +88,7 @@ class SimulatedBtrfs:
         patch.setattr(quotas, "set_limit", lambda path, limit: setattr(self._get(path), "limit_bytes", limit))
         patch.setattr(quotas, "read_usage", self._read_usage)
         patch.setattr(quotas, "maintain", lambda root, may_disable: None)
-        patch.setattr(support, "examine", lambda directory, docker_host: support.Support("path"))
+        patch.setattr(support, "detect_support", lambda directory, docker_host: support.Support("path"))
         patch.setattr(support, "needs_file", lambda root: False)
         patch.setattr(instants, "_snapshot_together", self._snapshot_together)
         patch.setattr(sync_base, "_has_attributes", lambda directory: False)

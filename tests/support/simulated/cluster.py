@@ -239,9 +239,9 @@ class SimulatedCluster(Cluster):
 
     def replace_apply(self, command: type, function: Callable[..., Any]) -> None:
         """Let all nodes apply commands of this type by `function`, until the cluster is stopped."""
-        self._stack.callback(apply.apply_function.cache_clear)
+        self._stack.callback(apply.get_handler.cache_clear)
         self._stack.enter_context(pytest.MonkeyPatch.context()).setitem(apply._APPLY, command, function)
-        apply.apply_function.cache_clear()
+        apply.get_handler.cache_clear()
 
     def list_running(self) -> list[Process]:
         """Return the programs that run on all nodes."""
@@ -341,12 +341,12 @@ def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
     patch.setattr(waiting, "PAUSE_SHARE", 0.25)
     patch.setattr(durability, "FlushThread", lambda ended: SimulatedFlushes(current_node.get().loop.nursery, ended))
     patch.setattr(raft_node, "CommitMark", SimulatedCommitMark)
-    patch.setattr(memory_folder, "usual_path", lambda name: folder / "run" / name)
+    patch.setattr(memory_folder, "default_path", lambda name: folder / "run" / name)
     patch.setattr(process, "_announce", lambda text: current_node.get().write_log(text))
     # These are expensive on purpose.
     patch.setattr(sealing, "MEMORY_BYTES", 8192)
     patch.setattr(passwords, "_MEMORY_BYTES", 8192)
     for name in ("fsync", "fdatasync"):
         patch.setattr(os, name, lambda descriptor: None)
-    for name in ("exclude_objects", "tune_garbage_collector"):
+    for name in ("freeze_objects", "tune_garbage_collector"):
         patch.setattr(heap, name, lambda: None)

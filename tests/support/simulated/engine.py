@@ -32,7 +32,7 @@ from runtime.engine.base import (
     find_bound_path,
 )
 from runtime.engine.errors import ContainerNotRunning, ImagePullFailed, InvalidSpec
-from runtime.engine.process.logs import record_of
+from runtime.engine.process.logs import encode_record
 from runtime.engine.registry_login import RegistryLogin
 from tests.runtime.fake_engine import FakeEngine
 from tests.support.simulated.fence import SimulatedFence
@@ -186,7 +186,7 @@ class SimulatedEngine(FakeEngine):
             return LogFiles([], "records")
         self._folder.mkdir(exist_ok=True)
         path = self._folder / f"{engine_id}.log"
-        path.write_bytes(b"".join(map(record_of, process.lines)))
+        path.write_bytes(b"".join(map(encode_record, process.lines)))
         return LogFiles([path], "records")
 
     async def remove(self, engine_id: str, *, force: bool = False, volumes: bool = False) -> None:

@@ -7,7 +7,7 @@ import time
 
 import trio
 
-from runtime.volumes.fence.interface import Enforced, Timer
+from runtime.volumes.fence.interface import EnforcedFence, Timer
 
 
 class SimulatedFence:
@@ -29,8 +29,10 @@ class SimulatedFence:
         while self.is_closed(trio.current_time()):
             await self._changed.wait()
 
-    def read(self) -> Enforced:
-        return Enforced(self._volumes, max(0.0, self._open_until_s - trio.current_time()) if self._volumes else 0.0)
+    def read(self) -> EnforcedFence:
+        return EnforcedFence(
+            self._volumes, max(0.0, self._open_until_s - trio.current_time()) if self._volumes else 0.0
+        )
 
     def start_timer(self, length_s: float) -> Timer:
         now_s = trio.current_time()

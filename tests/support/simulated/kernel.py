@@ -64,9 +64,11 @@ def replace_kernel(stack: ExitStack, loop: LockstepLoop, get_engine: Callable[[]
         return 0
 
     patch.setattr(trio.lowlevel, "open_process", start_program)
-    patch.setattr(freezer, "_find_switch", lambda container: get_engine().locate_cgroup(container) / "cgroup.freeze")
+    patch.setattr(
+        freezer, "_find_freezer_file", lambda container: get_engine().locate_cgroup(container) / "cgroup.freeze"
+    )
     patch.setattr(fence_parts, "LinuxKernel", lambda: _FenceKernel(get_engine()))
-    patch.setattr(fence_parts, "_find_obstacle", lambda core: "")
+    patch.setattr(fence_parts, "_find_fencing_blocker", lambda core: "")
     patch.setattr(fence_parts, "reset_connections", reset_connections)
     for name in ("fsync", "fdatasync", "sync"):
         patch.setattr(os, name, sync)
@@ -91,7 +93,7 @@ def _replace_clocks(patch: pytest.MonkeyPatch, loop: LockstepLoop) -> None:
         patch.setattr(module, "CLOCK", _HostClock())
     patch.setattr(clock_watch, "is_synchronised", lambda: True)
     patch.setattr(stamps, "_read_boot_id", lambda: get_host().boot_id)
-    patch.setattr(machine, "read_boot", lambda: get_host().boot_id)
+    patch.setattr(machine, "read_boot_id", lambda: get_host().boot_id)
 
 
 class _HostClock:

@@ -41,7 +41,7 @@ def accept_runs(patch: pytest.MonkeyPatch) -> None:
         return Tools(**{**fields, "workspaces": _NoWorkspaces()})
 
     patch.setattr(pipeline_parts, "Tools", make_tools)
-    patch.setattr("runtime.pipelines.caches.CacheKeeper.run", keep_no_caches)
+    patch.setattr("runtime.pipelines.caches.CacheCleaner.run", keep_no_caches)
     for module in ("consensus.apply.pipeline_run", "hivemind.orchestrator.pipelines"):
         patch.setattr(f"{module}.docker_nodes", lambda state, namespace: list(state.nodes.values()))
 

@@ -32,7 +32,7 @@ class SimulatedFlushes:
             flush.run()
             trio.lowlevel.current_trio_token().run_sync_soon(self._context.copy().run, self._ended, flush, None)
 
-    def run_briefly(self, flush: Flush, patience_s: float) -> tuple[Flush, None] | None:
+    def run_blocking(self, flush: Flush, patience_s: float) -> tuple[Flush, None] | None:
         if self._host.fsync_s:
             self.submit(flush)
             return None

@@ -131,13 +131,13 @@ def _make_map_converter(convert: Convert) -> Convert:
     return converted
 
 
-def _list(convert: Convert) -> Convert:
+def _make_list_converter(convert: Convert) -> Convert:
     return lambda value, place, folder: [
         convert(item, f"{place}[{i}]", folder) for i, item in enumerate(parse_items(value, place))
     ]
 
 
-def _allow_text(field: str, long: Convert, *, is_required: bool = True) -> Convert:
+def _allow_string_shorthand(field: str, long: Convert, *, is_required: bool = True) -> Convert:
     """Build a converter for an object that may also be written as a string, which then sets `field`."""
 
     def converted(value: Any, place: str, folder: Path) -> Any:
@@ -262,7 +262,7 @@ def _convert_extra_hosts(value: Any, place: str, folder: Path) -> list[str]:
     return [re.sub(r"=\[(.*)\]\Z", r"=\1", host) for host in hosts]
 
 
-def _check_test(value: Any, place: str, folder: Path) -> list[str]:
+def _convert_healthcheck_test(value: Any, place: str, folder: Path) -> list[str]:
     return ["CMD-SHELL", value] if isinstance(value, str) else parse_texts(value, place)
 
 
@@ -271,7 +271,7 @@ def _convert_ulimit(value: Any, place: str, folder: Path) -> Any:
 
 
 def _convert_env_files(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
-    files = _list(_allow_text("path", _ENV_FILE))(
+    files = _make_list_converter(_allow_string_shorthand("path", _ENV_FILE))(
         parse_one_or_more(value, place) if isinstance(value, str) else value, place, folder
     )
     return [{"required": True, **file} for file in files]
@@ -341,7 +341,7 @@ _SERVICE_NETWORK = _make_object_converter(
 )
 _FILE = _make_object_converter(source=_TEXT, target=_TEXT, uid=_TEXT, gid=_TEXT, mode=_TEXT)
 _HEALTHCHECK = _make_object_converter(
-    test=_check_test,
+    test=_convert_healthcheck_test,
     interval=_TEXT,
     timeout=_TEXT,
     start_period=_TEXT,
@@ -366,7 +366,9 @@ _DEPLOY = _make_object_converter(
     update_config=_UPDATE,
     rollback_config=_UPDATE,
     placement=_make_object_converter(
-        constraints=_TEXTS, preferences=_list(_make_object_converter(spread=_TEXT)), max_replicas_per_node=_INTEGER
+        constraints=_TEXTS,
+        preferences=_make_list_converter(_make_object_converter(spread=_TEXT)),
+        max_replicas_per_node=_INTEGER,
     ),
 )
 _BUILD = _make_object_converter(
@@ -390,7 +392,7 @@ _BUILD = _make_object_converter(
     additional_contexts=_convert_named_contexts,
     isolation=_TEXT,
     entitlements=_TEXTS,
-    secrets=_list(_allow_text("source", _FILE)),
+    secrets=_make_list_converter(_allow_string_shorthand("source", _FILE)),
     ssh=_convert_ssh,
     ulimits=_make_map_converter(_convert_ulimit),
     provenance=_accept_anything,
@@ -399,14 +401,14 @@ _BUILD = _make_object_converter(
 _SERVICE = _make_object_converter(
     annotations=_LABELS,
     attach=_FLAG,
-    build=_allow_text("context", _BUILD, is_required=False),
+    build=_allow_string_shorthand("context", _BUILD, is_required=False),
     blkio_config=_accept_anything,
     cap_add=_TEXTS,
     cap_drop=_TEXTS,
     cgroup=_TEXT,
     cgroup_parent=_TEXT,
     command=_COMMAND,
-    configs=_list(_allow_text("source", _FILE)),
+    configs=_make_list_converter(_allow_string_shorthand("source", _FILE)),
     container_name=_TEXT,
     cpu_count=_INTEGER,
     cpu_percent=_NUMBER,
@@ -431,7 +433,7 @@ _SERVICE = _make_object_converter(
     env_file=_convert_env_files,
     environment=_PAIRS,
     expose=_TEXTS,
-    extends=_allow_text("service", _make_object_converter(service=_TEXT, file=_TEXT)),
+    extends=_allow_string_shorthand("service", _make_object_converter(service=_TEXT, file=_TEXT)),
     external_links=_TEXTS,
     extra_hosts=_convert_extra_hosts,
     gpus=_accept_anything,
@@ -460,8 +462,8 @@ _SERVICE = _make_object_converter(
     pids_limit=_INTEGER,
     platform=_TEXT,
     ports=_convert_ports,
-    post_start=_list(_HOOK),
-    pre_stop=_list(_HOOK),
+    post_start=_make_list_converter(_HOOK),
+    pre_stop=_make_list_converter(_HOOK),
     privileged=_FLAG,
     profiles=_TEXTS,
     provider=_accept_anything,
@@ -471,7 +473,7 @@ _SERVICE = _make_object_converter(
     restart=_TEXT,
     runtime=_TEXT,
     scale=_INTEGER,
-    secrets=_list(_allow_text("source", _FILE)),
+    secrets=_make_list_converter(_allow_string_shorthand("source", _FILE)),
     security_opt=_TEXTS,
     shm_size=_SIZE,
     stdin_open=_FLAG,
@@ -497,8 +499,10 @@ _NULLABLE = frozenset({"command", "entrypoint"})
 _PROJECT: Mapping[str, Convert] = {
     "name": _TEXT,
     "version": _TEXT,
-    "include": _list(
-        _allow_text("path", _make_object_converter(path=_ONE_OR_MORE, project_directory=_TEXT, env_file=_ONE_OR_MORE))
+    "include": _make_list_converter(
+        _allow_string_shorthand(
+            "path", _make_object_converter(path=_ONE_OR_MORE, project_directory=_TEXT, env_file=_ONE_OR_MORE)
+        )
     ),
     "services": _make_map_converter(_SERVICE),
     "networks": _make_map_converter(

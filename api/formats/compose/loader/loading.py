@@ -15,7 +15,7 @@ from api.formats.compose.loader.documents import Override, parse_documents
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
-from api.formats.compose.loader.merging import drop_marks, merge
+from api.formats.compose.loader.merging import drop_merge_markers, merge
 from api.formats.compose.loader.ports import count_ports
 from api.formats.compose.loader.references import fill_local_fields, has_reference
 from api.formats.compose.loader.volumes import resolve_path
@@ -23,7 +23,7 @@ from api.formats.compose.unselected import list_written_paths
 from api.formats.text_files import decode_file
 from consensus.model.database_variables import omit_database_variables
 from consensus.model.expansion import Allowance, TooLarge
-from consensus.model.secret_references import describe_shown, fill, list_variables
+from consensus.model.secret_references import describe_exposure, fill, list_variables
 
 FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _OVERRIDES = (
@@ -33,16 +33,16 @@ _OVERRIDES = (
     "docker-compose.override.yml",
 )
 _EXTENSION = "x-hivemind"
-_DEEPEST = 50
+_MAX_DEPTH = 50
 """The maximum depth of `include` or `extends`."""
-GROWTH = "aliases, variables, ranges of ports, `extends` and other files"
+EXPANSION_CAUSES = "aliases, variables, ranges of ports, `extends` and other files"
 _VALUES_PER_FILE = 500
 """The fixed cost, counted against the size limit, of reading and merging one file or document."""
 _VALUES_PER_PORT = 5
-_LONGEST_PLACE = 200
+_MAX_PLACE_LENGTH = 200
 """Maximum length of a recorded location. This bounds memory, since each location repeats all its parent keys."""
 
-_TAKES_URL = re.compile(r"x-(?!hivemind)|services\.[^.]+\.(environment|command|entrypoint|healthcheck)\b")
+_ACCEPTS_DATABASE_URL = re.compile(r"x-(?!hivemind)|services\.[^.]+\.(environment|command|entrypoint|healthcheck)\b")
 """Matches the locations where an added database's URL may be substituted.
 
 These are the fields that can keep its password hidden, and extensions, which only serve as YAML anchors.
@@ -152,7 +152,7 @@ def load(
         loader = _Loader(read, files[0].absolute().parent / ".env", stack_variables, secret_values)
         project = _load(files, loader, environment, env_files, name, profiles, target)
         # Services may share long strings, such as the values of variables that they pass through by name.
-        Allowance(GROWTH).spend_tree(project.document)
+        Allowance(EXPANSION_CAUSES).spend_tree(project.document)
     except TooLarge as error:
         raise ComposeError(f"{files[0]}: {error}") from None
     return project
@@ -211,7 +211,7 @@ def find_files_in(folder: Path) -> list[Path]:
     return [] if main is None else [main, *[folder / name for name in _OVERRIDES if (folder / name).exists()][:1]]
 
 
-def find_name(
+def find_project_name(
     files: Sequence[Path], *, read: Read, environment: Mapping[str, str], env_files: Sequence[Path] | None = None
 ) -> str:
     """Return the project name that `load` would choose, without requiring the services' variables to be set.
@@ -222,7 +222,7 @@ def find_name(
     variables = {**read_project_variables(folder, env_files, read, environment), **environment}
     for file in files:
         try:
-            for document in parse_documents(read(file), Allowance(GROWTH)):
+            for document in parse_documents(read(file), Allowance(EXPANSION_CAUSES)):
                 given = document.get("name")
                 given = given.value if isinstance(given, Override) else given
                 name = interpolate(given, variables) if isinstance(given, str) else name
@@ -260,7 +260,9 @@ def read_project_variables(
             raise ComposeError(f"{file}: no such file") from None
         except OSError as error:
             raise ComposeError(f"{file}: {error.strerror}") from None
-        variables |= _parse_variables(data, file, {**variables, **environment}, allowance or Allowance(GROWTH))
+        variables |= _parse_variables(
+            data, file, {**variables, **environment}, allowance or Allowance(EXPANSION_CAUSES)
+        )
     return variables
 
 
@@ -319,7 +321,7 @@ def _add_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
     return {**service, "depends_on": needed} if needed else dict(service)
 
 
-def _confine_settings(included: dict[str, Any]) -> dict[str, Any]:
+def _scope_included_settings(included: dict[str, Any]) -> dict[str, Any]:
     """Move an included project's top-level `x-hivemind` settings onto its own services and local volumes."""
     settings = {field: value for field, value in included.pop(_EXTENSION, {}).items() if field != "routes"}
     if defaults := {name: settings.pop(name) for name in ("image_updates", "durable_responses") if name in settings}:
@@ -365,7 +367,7 @@ class _Loader:
         self._secret_values = secret_values
         self._read, self._dot_env, self.stack_variables = read, os.path.normpath(dot_env), stack_variables
         self._extended_files: dict[Path, tuple[Mapping[str, str], dict[str, Any]]] = {}
-        self.allowance = Allowance(GROWTH)
+        self.allowance = Allowance(EXPANSION_CAUSES)
         self.unset: set[str] = set()
         self.warnings: list[str] = []
         self.beside: set[Path] = set()
@@ -391,13 +393,13 @@ class _Loader:
             filled = fill_local_fields(part, self._secret_values, self.warnings)["services"][name]["build"]
             service = {**service, "build": service["build"] | filled}
         if known := [each for each in list_variables(service.get("image", "")) if each in self._secret_values]:
-            self.warnings += [f"services.{name}.image: {describe_shown(each)}" for each in known]
+            self.warnings += [f"services.{name}.image: {describe_exposure(each)}" for each in known]
             service = {**service, "image": fill(service["image"], self._secret_values)}
         return service
 
     def files(self, files: Sequence[Path], scope: _Scope, *, depth: int = 0) -> dict[str, Any]:
         """Merge `files`, and everything that they include and extend, into one document."""
-        if depth > _DEEPEST:
+        if depth > _MAX_DEPTH:
             raise ComposeError(f"{files[0]}: includes itself")
         result: dict[str, Any] = {}
         for file in files:
@@ -441,9 +443,9 @@ class _Loader:
         match value:
             case str():
                 if "$" in value:
-                    self.interpolated.add((place[:_LONGEST_PLACE], value))
+                    self.interpolated.add((place[:_MAX_PLACE_LENGTH], value))
                 try:
-                    takes_url = _TAKES_URL.match(place) is not None
+                    takes_url = _ACCEPTS_DATABASE_URL.match(place) is not None
                     return interpolate(
                         value, variables, unset=self.unset, allowance=self.allowance, has_fallbacks=takes_url
                     )
@@ -474,7 +476,7 @@ class _Loader:
             **read_project_variables(folder, env_files, self.read, scope.variables, self.allowance),
             **scope.variables,
         }
-        return _confine_settings(self.files(files, _Scope(folder=folder, variables=variables), depth=depth + 1))
+        return _scope_included_settings(self.files(files, _Scope(folder=folder, variables=variables), depth=depth + 1))
 
     def _extend(
         self, name: str, services: Mapping[str, Any], file: Path, scope: _Scope, chain: tuple[tuple[Path, str], ...]
@@ -486,8 +488,8 @@ class _Loader:
             return service
         if (file, name) in chain:
             raise ComposeError(f"{file}: services.{name}.extends: extends itself")
-        if len(chain) >= _DEEPEST:
-            raise ComposeError(f"{file}: services.{name}.extends: more than the limit of {_DEEPEST} levels")
+        if len(chain) >= _MAX_DEPTH:
+            raise ComposeError(f"{file}: services.{name}.extends: more than the limit of {_MAX_DEPTH} levels")
         chain = (*chain, (file, name))
         base_name = extends.get("service", name)
         if "file" in extends:
@@ -498,7 +500,7 @@ class _Loader:
             other, inner, others = file, scope, services
         if base_name not in others:
             raise ComposeError(f"{file}: services.{name}.extends: {other} has no service {base_name!r}")
-        base = drop_marks(self._extend(base_name, others, other, inner, chain))
+        base = drop_merge_markers(self._extend(base_name, others, other, inner, chain))
         self.allowance.spend_tree(base)
         return merge(base, {key: value for key, value in service.items() if key != "extends"})
 

@@ -18,11 +18,11 @@ from msgspec.structs import replace
 from api.formats.compose.files import FileAccess
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.inherited_volumes import inherit_volumes
-from api.formats.compose.loader.loading import GROWTH, Folder, Project
-from api.formats.compose.loader.mount_layout import VALUES_PER_FILE, MountLayout, Place, is_local
+from api.formats.compose.loader.loading import EXPANSION_CAUSES, Folder, Project
+from api.formats.compose.loader.mount_layout import VALUES_PER_FILE, MountLayout, VolumeLocation, is_local
 from consensus.model.expansion import Allowance, TooLarge
-from consensus.model.mounts import normal
-from consensus.model.versions import MAX_BYTES, written
+from consensus.model.mounts import normalize_path
+from consensus.model.versions import MAX_BYTES, encode_as_text
 from runtime.portable_files import make_relative, translate_mode
 
 
@@ -53,10 +53,10 @@ def embed_local_files(
     """
     try:
         project = _inherit_volumes(project)
-        allowance = Allowance(GROWTH)
+        allowance = Allowance(EXPANSION_CAUSES)
         layout = MountLayout(project, folder, volumes, allowance, copies=copies)
-        embedded = _Embedding(project, folder, layout, allowance, get_access, open_secret, in_place).project()
-        Allowance(GROWTH).spend_tree(embedded.document)
+        embedded = _FileEmbedder(project, folder, layout, allowance, get_access, open_secret, in_place).project()
+        Allowance(EXPANSION_CAUSES).spend_tree(embedded.document)
     except TooLarge as error:
         raise ComposeError(f"the project has {error}") from None
     except OSError as error:
@@ -66,12 +66,12 @@ def embed_local_files(
 
 def _inherit_volumes(project: Project) -> Project:
     """Expand `volumes_from`. This must happen while files are still mounts, and before a deploy selects services."""
-    services, notes = inherit_volumes(project.document["services"], Allowance(GROWTH))
+    services, notes = inherit_volumes(project.document["services"], Allowance(EXPANSION_CAUSES))
     warnings = (*project.warnings, *map(": ".join, notes))
     return replace(project, document={**project.document, "services": services}, warnings=warnings)
 
 
-class _Embedding:
+class _FileEmbedder:
     def __init__(
         self,
         project: Project,
@@ -132,10 +132,12 @@ class _Embedding:
     def _embed_service(self, name: str, service: Mapping[str, Any]) -> dict[str, Any]:
         given = service.get("volumes", ())
         mounts, directories, configs = [], [], list(map(self._add_mode, service.get("configs", ())))
-        targets = {normal(mount["target"]) for mount in given}
-        targets |= {normal(text.partition(":")[0]) for text in service.get("tmpfs", ())}
-        targets |= {normal(each["target"]) for each in (*configs, *service.get("secrets", ())) if each.get("target")}
-        sources = {normal(mount["target"]): Path(mount.get("source") or "/") for mount in given}
+        targets = {normalize_path(mount["target"]) for mount in given}
+        targets |= {normalize_path(text.partition(":")[0]) for text in service.get("tmpfs", ())}
+        targets |= {
+            normalize_path(each["target"]) for each in (*configs, *service.get("secrets", ())) if each.get("target")
+        }
+        sources = {normalize_path(mount["target"]): Path(mount.get("source") or "/") for mount in given}
         writable = []
         for i, mount in enumerate(given):
             if not is_local(self._project, self._folder, mount):
@@ -146,15 +148,15 @@ class _Embedding:
                 self._warnings.append(
                     f"{place}.bind.create_host_path: ignored: the missing path becomes an empty folder"
                 )
-            self._note_separate(source, normal(mount["target"]), sources)
+            self._warn_about_nested_volumes(source, normalize_path(mount["target"]), sources)
             if (found := self._layout.find_place(source)) is not None:
                 mounts.append(self._add_volume(found, source, mount))
             elif source.is_file():
                 is_writable = not mount.get("read_only")
                 configs.append(self._add_config(place, source, mount["target"], service, writable=is_writable))
-                writable += [self._show(source)] if is_writable else []
+                writable += [self._format_path(source)] if is_writable else []
             else:
-                target = normal(mount["target"])
+                target = normalize_path(mount["target"])
                 files, empty = self._split_folder(source, target, targets)
                 configs += [self._add_config(place, source / file, f"{target}/{file}", service) for file in files]
                 directories.append({"mount_path": target, **({"empty": empty} if empty else {})})
@@ -188,7 +190,7 @@ class _Embedding:
                 (files if is_config else empty).append(str(name))
             elif path.is_symlink() or not path.is_dir():
                 self._warnings.append(
-                    f"{self._show(path)} is left out: expected a file, a directory or a link to a file"
+                    f"{self._format_path(path)} is left out: expected a file, a directory or a link to a file"
                 )
             elif path not in parents:
                 self._embedded.add(path)
@@ -205,7 +207,7 @@ class _Embedding:
     def _add_config(
         self, place: str, file: Path, target: str, service: Mapping[str, Any], *, writable: bool = False
     ) -> dict[str, Any]:
-        name = self._claim(self._layout.make_name("configs", file), file)
+        name = self._reserve_name(self._layout.make_name("configs", file), file)
         self._embedded.add(file)
         self._allowance.spend(size=len(target), values=VALUES_PER_FILE)
         if name not in self._configs:
@@ -220,7 +222,7 @@ class _Embedding:
         user = (service.get("user") or "0").partition(":")[0]
         if not mode & 0o044 and user not in ("0", "root", str(access.uid)):
             self._warnings.append(
-                f"{place}: {self._show(file)} has mode {access.mode}, so only root and uid {access.uid} can read it;"
+                f"{place}: {self._format_path(file)} has mode {access.mode}, so only root and uid {access.uid} can read it;"
                 f" the service runs as {user}"
             )
         return {**mount, "x-writable": True} if writable else mount
@@ -232,9 +234,9 @@ class _Embedding:
         self._allowance.spend(size=len(data), values=VALUES_PER_FILE)
         return _encode_text(data)
 
-    def _add_volume(self, place: Place, source: Path, mount: Mapping[str, Any]) -> dict[str, Any]:
+    def _add_volume(self, place: VolumeLocation, source: Path, mount: Mapping[str, Any]) -> dict[str, Any]:
         is_alone = place.volume != self._layout.make_name("volumes", place.root, ".ro" * place.on_all_nodes)
-        self._claim(place.volume, source if is_alone else place.root)
+        self._reserve_name(place.volume, source if is_alone else place.root)
         read_only = bool(mount.get("read_only"))
         known = self._folders.get(place.volume, Folder(place.root, frozenset(), True, place.on_all_nodes))
         self._folders[place.volume] = replace(
@@ -248,7 +250,7 @@ class _Embedding:
             "volume": {key: value for key, value in options.items() if value},
         }
 
-    def _note_separate(self, outer: Path, target: str, sources: Mapping[str, Path]) -> None:
+    def _warn_about_nested_volumes(self, outer: Path, target: str, sources: Mapping[str, Path]) -> None:
         """Warn about paths inside `outer` that are stored in a separate volume.
 
         `sources` maps the targets of the service's mounts to their sources.
@@ -263,17 +265,17 @@ class _Embedding:
                 continue
             if sources.get(f"{target}/{path.relative_to(outer).as_posix()}") != path:
                 self._warnings.append(
-                    f"{self._show(path)} has its own volume {place.volume}, so the mounts of {self._show(outer)} show"
+                    f"{self._format_path(path)} has its own volume {place.volume}, so the mounts of {self._format_path(outer)} show"
                     " other files there; see `hivemind help compose-mounts`"
                 )
 
-    def _claim(self, name: str, path: Path) -> str:
+    def _reserve_name(self, name: str, path: Path) -> str:
         other = self._paths.setdefault(name, path)
         if other != path:
             raise ComposeError(f"{other} and {path} would both be called {name!r} in the cluster: rename one")
         return name
 
-    def _show(self, path: Path) -> str:
+    def _format_path(self, path: Path) -> str:
         relative = make_relative(path, self._folder)
         return relative if relative.split("/")[0] in (".", "..") else f"./{relative}"
 
@@ -291,5 +293,5 @@ def read_limited(place: str, file: Path) -> bytes:
 
 
 def _encode_text(data: bytes) -> dict[str, str]:
-    text, encoding = written(data)
+    text, encoding = encode_as_text(data)
     return {"content": text} if encoding == "text" else {"content": text, "encoding": encoding}

@@ -11,7 +11,7 @@ from typing import Any
 
 from api.formats.compose.loader.documents import Override, Reset
 
-_REPLACED = frozenset({"command", "entrypoint", "test"})
+_REPLACED_LISTS = frozenset({"command", "entrypoint", "test"})
 """Keys whose lists are replaced as a whole instead of being merged."""
 _IDENTITY: Mapping[str, Callable[[Any], object]] = {
     "ports": lambda port: tuple(port.get(name) for name in ("host_ip", "target", "published", "protocol", "short")),
@@ -38,18 +38,18 @@ def merge(below: Any, above: Any, name: str = "") -> Any:
             elif key in result and result[key] is not None and value is not None:
                 result[key] = merge(result[key], value, key)
             elif value is not None or key not in result:
-                result[key] = drop_marks(value)
+                result[key] = drop_merge_markers(value)
         return result
-    if isinstance(below, list) and isinstance(above, list) and name not in _REPLACED:
+    if isinstance(below, list) and isinstance(above, list) and name not in _REPLACED_LISTS:
         identity = _IDENTITY.get(name, repr)
         return list({identity(item): item for item in (*below, *above)}.values())
-    return drop_marks(above)
+    return drop_merge_markers(above)
 
 
-def drop_marks(value: Any) -> Any:
+def drop_merge_markers(value: Any) -> Any:
     """Return `value` with its `!reset` entries removed and its `!override` markers unwrapped."""
     if isinstance(value, Override):
-        return drop_marks(value.value)
+        return drop_merge_markers(value.value)
     if isinstance(value, dict):
-        return {key: drop_marks(item) for key, item in value.items() if not isinstance(item, Reset)}
+        return {key: drop_merge_markers(item) for key, item in value.items() if not isinstance(item, Reset)}
     return value

@@ -25,15 +25,15 @@ from consensus.model.namespace import name_from
 from consensus.model.versions import MAX_BYTES
 from runtime.folders import read_entries, walk_folder
 
-_MOST_FILES = 200
-_MOST_ENTRIES = 1000
+_MAX_FILES = 200
+_MAX_ENTRIES = 1000
 """The maximum number of files and directories in a folder that becomes configs."""
 VALUES_PER_FILE = 20
 """The cost of inspecting one file, counted against the project's size limit."""
-_DATABASES = (".db", ".sqlite", ".sqlite3")
+_DATABASE_SUFFIXES = (".db", ".sqlite", ".sqlite3")
 
 
-class Place(Struct, frozen=True):
+class VolumeLocation(Struct, frozen=True):
     """The volume, and the path within it, that holds a mounted local path.
 
     Attributes:
@@ -77,7 +77,7 @@ class MountLayout:
         self._copies = copies
         self._adopts, self._shared = project.adoption is not None, project.shared_paths
         self._declared = {kind: set(map(str.lower, project.document.get(kind, {}))) for kind in ("configs", "volumes")}
-        self._places: dict[Path, Place | None] = {}
+        self._places: dict[Path, VolumeLocation | None] = {}
         self._listings: dict[Path, list[Path] | None] = {}
         mounts = [mount for _, mount in list_local_mounts(project, folder)]
         self.sources = {Path(mount["source"]) for mount in mounts}
@@ -88,7 +88,9 @@ class MountLayout:
                 self._inner.setdefault(outer, []).append(path)
         self.written = {Path(mount["source"]) for mount in mounts if not mount.get("read_only")}
         self._data = {path for path in self.written if not path.is_file() or _looks_like_data(path)}
-        self._around_data = {each for path in self._data if self._find_own(path) is None for each in path.parents}
+        self._around_data = {
+            each for path in self._data if self._find_existing_volume(path) is None for each in path.parents
+        }
 
     def make_name(self, kind: str, path: Path, suffix: str = "") -> str:
         """Derive a volume or config name from a path: ``./proxy/nginx.conf`` becomes ``proxy.nginx.conf``.
@@ -99,11 +101,11 @@ class MountLayout:
         text = (".".join(part for part in parts if part != "..") or "folder") + suffix
         return name_from(f"./{text}") if name_from(text) in self._declared[kind] else name_from(text)
 
-    def find_place(self, path: Path) -> Place | None:
+    def find_place(self, path: Path) -> VolumeLocation | None:
         """Return the volume location of a mounted path, or None if the path becomes configs."""
         if path not in self._places:
             own = self._place_file(path) if path.is_file() else self._place_folder(path)
-            found = self._find_own(path) or (own if path in self._shared else self._choose_place(path))
+            found = self._find_existing_volume(path) or (own if path in self._shared else self._choose_place(path))
             self._places[path] = found or (own if self._adopts and path in self.written else None)
         return self._places[path]
 
@@ -113,24 +115,24 @@ class MountLayout:
         self._allowance.spend(values=len(inner))
         return inner
 
-    def _place_folder(self, path: Path) -> Place:
-        return Place(self.make_name("volumes", path), path)
+    def _place_folder(self, path: Path) -> VolumeLocation:
+        return VolumeLocation(self.make_name("volumes", path), path)
 
-    def _place_file(self, path: Path) -> Place:
-        return Place(self.make_name("volumes", path, ".file"), path.parent, path.name)
+    def _place_file(self, path: Path) -> VolumeLocation:
+        return VolumeLocation(self.make_name("volumes", path, ".file"), path.parent, path.name)
 
-    def _place_on_all_nodes(self, path: Path) -> Place:
+    def _place_on_all_nodes(self, path: Path) -> VolumeLocation:
         """Return the location of a read-only path in a volume that every node can mount.
 
         Its name differs from that of the local volume, which the path will need as soon as a service writes to it.
         """
-        as_file = Place(self.make_name("volumes", path, ".file.ro"), path.parent, path.name, on_all_nodes=True)
+        as_file = VolumeLocation(self.make_name("volumes", path, ".file.ro"), path.parent, path.name, on_all_nodes=True)
         # The path does not exist when a node parses the stack's stored files.
         if path.is_file() or (not path.exists() and as_file.volume in self._volumes):
             return as_file
-        return Place(self.make_name("volumes", path, ".ro"), path, on_all_nodes=True)
+        return VolumeLocation(self.make_name("volumes", path, ".ro"), path, on_all_nodes=True)
 
-    def _find_own(self, path: Path) -> Place | None:
+    def _find_existing_volume(self, path: Path) -> VolumeLocation | None:
         """Return the stack's existing volume for exactly this path, if any.
 
         For a path that nothing writes, a matching name is not enough: the volume must have begun as a copy of project
@@ -142,7 +144,7 @@ class MountLayout:
                 return place
         return None
 
-    def _choose_place(self, path: Path) -> Place | None:
+    def _choose_place(self, path: Path) -> VolumeLocation | None:
         fits = path.stat().st_size <= MAX_BYTES if path.is_file() else self.list_contents(path) is not None
         is_data = path in self._data or path in self._around_data
         is_near_data = is_data or not self._data.isdisjoint(path.parents)
@@ -160,7 +162,7 @@ class MountLayout:
             return None
         return self._place_file(path) if path.is_file() else self._place_folder(path)
 
-    def _find_outer(self, path: Path, outer: Path) -> Place | None:
+    def _find_outer(self, path: Path, outer: Path) -> VolumeLocation | None:
         if outer in self.sources:
             place = self.find_place(outer)
         elif path in self._data and outer.is_relative_to(self._folder):
@@ -180,10 +182,10 @@ class MountLayout:
         return self._listings[folder]
 
     def _list(self, folder: Path) -> list[Path] | None:
-        found = list(islice(walk_folder(folder), _MOST_ENTRIES + 1))
-        self._allowance.spend(values=min(len(found), _MOST_FILES) * VALUES_PER_FILE)
+        found = list(islice(walk_folder(folder), _MAX_ENTRIES + 1))
+        self._allowance.spend(values=min(len(found), _MAX_FILES) * VALUES_PER_FILE)
         sizes = [status.st_size for _, status in read_entries(filter(Path.is_file, found), Path.stat)]
-        fits = len(found) <= _MOST_ENTRIES and 0 < len(sizes) <= _MOST_FILES and sum(sizes) <= MAX_BYTES
+        fits = len(found) <= _MAX_ENTRIES and 0 < len(sizes) <= _MAX_FILES and sum(sizes) <= MAX_BYTES
         return sorted(found) if fits else None
 
 
@@ -193,7 +195,7 @@ def _has_files(path: Path) -> bool:
 
 def _looks_like_data(file: Path) -> bool:
     """Return whether a writable file seems to hold application data. Most are config files that merely lack ``:ro``."""
-    if file.suffix in _DATABASES or not 0 < file.stat().st_size <= MAX_BYTES:
+    if file.suffix in _DATABASE_SUFFIXES or not 0 < file.stat().st_size <= MAX_BYTES:
         return True
     with file.open("rb") as opened:
         return b"\0" in opened.read(4096)

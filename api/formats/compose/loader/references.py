@@ -13,7 +13,13 @@ from typing import Any
 from api.formats.compose.loader.documents import Override
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.scalars import parse_command
-from consensus.model.secret_references import REFERENCE, describe_build_argument, describe_shown, fill, list_variables
+from consensus.model.secret_references import (
+    REFERENCE,
+    describe_build_argument,
+    describe_exposure,
+    fill,
+    list_variables,
+)
 
 FieldPath = tuple[str | int, ...]
 """The keys and indexes that lead to a value of a document."""
@@ -65,7 +71,7 @@ def fill_local_fields(document: Any, values: Mapping[str, str], warnings: list[s
                 )
         elif not _prefers_value(path, text, filled):
             return text
-        describe = describe_build_argument if path[2:4] == ("build", "args") else describe_shown
+        describe = describe_build_argument if path[2:4] == ("build", "args") else describe_exposure
         warnings.extend(f"{place}: {describe(name)}" for name in list_variables(text) if name in values)
         return filled
 

@@ -14,7 +14,7 @@ from api.formats.compose.files import ComposeFiles, LocalFile
 from api.formats.compose.loader.loading import Project, read_project_variables
 from api.formats.compose.loader.local_files import read_access
 from api.formats.text_files import decode_file
-from consensus.model.versions import written
+from consensus.model.versions import encode_as_text
 
 _NAMES = re.compile(
     r"\$\{?([A-Za-z_]\w*)|(?:^|[\[{,])\s*(?:-\s+)?[\"']?([A-Za-z_]\w*)[\"']?\s*:?\s*(?=$|[\]},])", re.MULTILINE
@@ -47,7 +47,7 @@ def collect_sources(
     texts = {
         path: decode_file(data) for path, data in contents.items() if path.suffix in (".yaml", ".yml") or path == first
     }
-    named = {name for text in texts.values() for name in find_names(text)} | {"COMPOSE_PROFILES"}
+    named = {name for text in texts.values() for name in find_variable_names(text)} | {"COMPOSE_PROFILES"}
     variables = {
         **(read_project_variables(folder, env_files, lambda path: contents[_make_absolute(path)]) if env_files else {}),
         **{name: environment[name] for name in sorted(named & set(environment))},
@@ -95,14 +95,14 @@ def _make_absolute(path: Path) -> Path:
     return Path(os.path.abspath(path))
 
 
-def find_names(text: str) -> Iterator[str]:
+def find_variable_names(text: str) -> Iterator[str]:
     """Yield the names of the variables that a file may use."""
     return (found[1] or found[2] for found in _NAMES.finditer(text))
 
 
 def _describe_file(path: Path, data: bytes, *, with_owner: bool) -> dict[str, Any]:
     """Return the non-default fields of a LocalFile. The owner alone counts as non-default only if `with_owner`."""
-    content, encoding = written(data)
+    content, encoding = encode_as_text(data)
     file: dict[str, Any] = {"content": content}
     if encoding != "text":
         file["encoding"] = encoding

@@ -13,7 +13,7 @@ from typing import Any, Literal
 Kind = Literal["typed", "text", "file", "json", "literal"]
 """The type of assignment, corresponding to --set, --set-string, --set-file, --set-json and --set-literal."""
 Read = Callable[[str], str]
-MOST_ITEMS = 65536
+MAX_LIST_INDEX = 65536
 _WHOLE = re.compile(r"0|[+-]?[1-9][0-9]*")
 _WORDS = {"true": True, "false": False, "null": None}
 
@@ -93,8 +93,8 @@ class _Reader:
         applied.
         """
         number, stop = self._read_until("]")
-        if stop != "]" or not number.isdecimal() or int(number) > MOST_ITEMS:
-            raise self._make_error(f"a number up to {MOST_ITEMS} in brackets")
+        if stop != "]" or not number.isdecimal() or int(number) > MAX_LIST_INDEX:
+            raise self._make_error(f"a number up to {MAX_LIST_INDEX} in brackets")
         items = list(before) if isinstance(before, list) else []
         items += [None] * (int(number) + 1 - len(items))
         sign, self._at = self._text[self._at : self._at + 1], self._at + 1

@@ -25,7 +25,7 @@ MAX_BYTES = 64 * 1024 * 1024
 """The maximum unpacked size of a chart. The largest public charts have a few MiB."""
 MAX_SUBCHART_LEVELS = 20
 _VALUES_PER_FILE = 20
-_PIECE_BYTES = 1024 * 1024
+_CHUNK_BYTES = 1024 * 1024
 Values = dict[str, Any]
 
 
@@ -77,7 +77,7 @@ class Chart(Struct, frozen=True, kw_only=True):
         return self.metadata.get("type") == "library"
 
 
-class _Unpacking:
+class _UnpackLimits:
     """The size limits that a chart shares with all its subcharts while it is unpacked."""
 
     def __init__(self) -> None:
@@ -87,10 +87,10 @@ class _Unpacking:
 
 def read_archive(data: bytes) -> Chart:
     """Return the chart in a ``.tgz``. Raises ChartError."""
-    return _read_archive(data, _Unpacking(), 0)
+    return _read_archive(data, _UnpackLimits(), 0)
 
 
-def _read_archive(data: bytes, limits: _Unpacking, level: int) -> Chart:
+def _read_archive(data: bytes, limits: _UnpackLimits, level: int) -> Chart:
     files = extract_files(data, limits.archives)
     roots = {name.partition("/")[0] for name in files}
     if len(roots) != 1:
@@ -102,7 +102,7 @@ def _read_archive(data: bytes, limits: _Unpacking, level: int) -> Chart:
 def extract_files(data: bytes, allowance: Allowance | None = None) -> dict[str, bytes]:
     """Return the files of a ``.tgz``, keyed by path. Raises ChartError, also if a path leads outside the chart."""
     files: dict[str, bytes] = {}
-    allowance = allowance or _Unpacking().archives
+    allowance = allowance or _UnpackLimits().archives
     try:
         with tarfile.open(fileobj=_decompress(data, allowance), mode="r:", tarinfo=BoundedMember) as tar:
             for entry in tar:
@@ -125,7 +125,7 @@ def extract_files(data: bytes, allowance: Allowance | None = None) -> dict[str, 
 def _decompress(data: bytes, allowance: Allowance) -> io.BytesIO:
     plain = io.BytesIO()
     with gzip.GzipFile(fileobj=io.BytesIO(data)) as packed:
-        while piece := packed.read(_PIECE_BYTES):
+        while piece := packed.read(_CHUNK_BYTES):
             allowance.spend(size=len(piece))
             plain.write(piece)
     plain.seek(0)
@@ -142,10 +142,10 @@ def parse_yaml(text: str | bytes, name: str, allowance: Allowance | None = None)
 
 def make_chart(files: Mapping[str, bytes]) -> Chart:
     """Build a chart from `files`, which are keyed by their paths within the chart. Raises ChartError."""
-    return _make_chart(files, _Unpacking(), 0)
+    return _make_chart(files, _UnpackLimits(), 0)
 
 
-def _make_chart(files: Mapping[str, bytes], limits: _Unpacking, level: int) -> Chart:
+def _make_chart(files: Mapping[str, bytes], limits: _UnpackLimits, level: int) -> Chart:
     if level > MAX_SUBCHART_LEVELS:
         raise ChartError(f"subcharts are nested more than the limit of {MAX_SUBCHART_LEVELS} levels deep")
     if "Chart.yaml" not in files:

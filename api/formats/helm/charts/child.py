@@ -22,17 +22,17 @@ from runtime import oom_scores
 CPU_S = 60
 MEMORY_BYTES = 2 * 1024**3
 _TIMEOUT_S = 120.0
-_LONGEST_ERROR = 64 * 1024
+_MAX_ERROR_LENGTH = 64 * 1024
 
 
-class _Answer(Struct, frozen=True):
+class _Response(Struct, frozen=True):
     """The child process's response: the rendered chart, or `error` if rendering failed."""
 
     chart: RenderedChart | None = None
     error: str = ""
 
 
-async def render_apart(request: ChartRequest) -> RenderedChart:
+async def render_in_child_process(request: ChartRequest) -> RenderedChart:
     """Render a chart in a child process. Raises ChartError."""
     command = [sys.executable, "-I", "-c", _START, str(Path(__file__).parents[4])]
     with trio.move_on_after(_TIMEOUT_S):
@@ -45,7 +45,7 @@ async def render_apart(request: ChartRequest) -> RenderedChart:
             env={},
         )
         if done.returncode == 0:
-            answer = msgspec.msgpack.decode(done.stdout, type=_Answer)
+            answer = msgspec.msgpack.decode(done.stdout, type=_Response)
             if answer.chart is None:
                 raise ChartError(answer.error)
             return answer.chart
@@ -68,13 +68,13 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
     request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=ChartRequest)
     try:
-        answer = _Answer(chart=_render_request(request))
+        answer = _Response(chart=_render_request(request))
         # Limit the response's size, since the daemon that decodes it has no such memory limit.
         Allowance("aliases and templates").spend_tree(answer)
     except TooLarge as error:
-        answer = _Answer(error=f"the rendered chart has {error}")
+        answer = _Response(error=f"the rendered chart has {error}")
     except ChartError as error:
-        answer = _Answer(error=str(error)[:_LONGEST_ERROR])
+        answer = _Response(error=str(error)[:_MAX_ERROR_LENGTH])
     sys.stdout.buffer.write(msgspec.msgpack.encode(answer))
 
 

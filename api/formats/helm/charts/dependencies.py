@@ -15,15 +15,15 @@ from typing import Any
 import trio
 
 from api.formats.helm.charts.chart import MAX_BYTES, Chart, parse_yaml, read_archive
-from api.formats.helm.charts.model import ChartError, ChartRepository, RepositoryAt
-from api.formats.helm.charts.values import fits
+from api.formats.helm.charts.model import ChartError, ChartRepository, RepositoryResolver
+from api.formats.helm.charts.values import matches_dependency
 from api.formats.helm.charts.versions import find_newest
 
 Fetch = Callable[[ChartRepository, str, str], Awaitable[bytes]]
 MAX_FETCHED = 200
 
 
-async def complete(archive: bytes, repository_at: RepositoryAt, fetch: Fetch) -> bytes:
+async def add_missing_subcharts(archive: bytes, repository_at: RepositoryResolver, fetch: Fetch) -> bytes:
     """Return the chart archive with its missing subcharts added. See `HelmCharts.complete`."""
     chart = await trio.to_thread.run_sync(read_archive, archive)
     fetched: dict[str, bytes] = {}
@@ -49,7 +49,7 @@ def list_missing(chart: Chart) -> Iterator[Mapping[str, Any]]:
     for (name, _), dependency in listed.items():
         # As in Helm, a subchart's version need not match the listed one, unless several versions are listed.
         several = names[name] > 1
-        if not any(fits(dependency, each) if several else each.name == name for each in chart.subcharts):
+        if not any(matches_dependency(dependency, each) if several else each.name == name for each in chart.subcharts):
             yield dependency
 
 

@@ -9,7 +9,7 @@ from urllib.parse import unquote
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
-from consensus.model.urls import without_login
+from consensus.model.urls import without_credentials
 
 
 class ChartError(Exception):
@@ -34,7 +34,7 @@ class ChartRepository(Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         """Move any credentials out of the URL, because responses and errors show the URL."""
-        if (plain := without_login(self.url)) != self.url:
+        if (plain := without_credentials(self.url)) != self.url:
             login = self.url.partition("://")[2].partition("/")[0].rpartition("@")[0]
             username, _, password = login.partition(":")
             force_setattr(self, "url", plain)
@@ -114,7 +114,7 @@ class ChartSearch(Struct, frozen=True, kw_only=True):
     devel: bool = False
 
 
-RepositoryAt = Callable[[str], ChartRepository | None]
+RepositoryResolver = Callable[[str], ChartRepository | None]
 """A function that resolves a dependency's repository, given as a URL, ``@name`` or ``alias:name``."""
 
 

@@ -25,7 +25,7 @@ from api.formats.helm.charts.model import ChartError
 from api.formats.helm.charts.schema import check
 from api.formats.helm.charts.values import prepare_values
 
-KUBERNETES = "1.34"
+KUBERNETES_VERSION = "1.34"
 """The Kubernetes version that charts see. Recent public charts reject old versions."""
 _API_VERSIONS = (
     "v1", "apps/v1", "batch/v1", "autoscaling/v1", "autoscaling/v2", "networking.k8s.io/v1", "policy/v1",
@@ -198,8 +198,8 @@ class _ApiVersions(tuple[str, ...]):
 
 
 def _make_capabilities() -> dict[str, Any]:
-    major, minor = KUBERNETES.split(".")
-    version = f"v{KUBERNETES}.0"
+    major, minor = KUBERNETES_VERSION.split(".")
+    version = f"v{KUBERNETES_VERSION}.0"
     return {
         "KubeVersion": {"Version": version, "GitVersion": version, "Major": major, "Minor": minor},
         "APIVersions": _ApiVersions(_API_VERSIONS),

@@ -38,14 +38,14 @@ async def fetch(
 ) -> bytes:
     """Fetch a chart's archive from a repository. See `HelmCharts.fetch`."""
 
-    async def work(source: Source) -> bytes:
+    async def work(source: RepositoryClient) -> bytes:
         if not chart:
             return await source.download(repository.url)
         if repository.is_oci:
             return await source.fetch_from_registry(repository, chart, version, devel=devel)
         return await source.fetch_from_index(chart, version, devel=devel)
 
-    return await _ask(urls, repository, work, logins)
+    return await _run_with_client(urls, repository, work, logins)
 
 
 async def search(urls: UserUrls, repository: ChartRepository, wanted: ChartSearch) -> list[ChartVersion]:
@@ -55,30 +55,30 @@ async def search(urls: UserUrls, repository: ChartRepository, wanted: ChartSearc
             "registries cannot be searched; name the chart, as in `hivemind helm show chart REPOSITORY/CHART`"
         )
 
-    async def work(source: Source) -> list[ChartVersion]:
+    async def work(source: RepositoryClient) -> list[ChartVersion]:
         data = await source.index()
         return await trio.to_thread.run_sync(lambda: list(index.search(data, wanted)))
 
-    return await _ask(urls, repository, work)
+    return await _run_with_client(urls, repository, work)
 
 
-async def _ask(
+async def _run_with_client(
     urls: UserUrls,
     repository: ChartRepository,
-    work: Callable[[Source], Awaitable[T]],
+    work: Callable[[RepositoryClient], Awaitable[T]],
     logins: RegistryLogins | None = None,
 ) -> T:
     try:
         with trio.fail_after(_TIMEOUT_S):
             async with urls.client(timeout_s=_TIMEOUT_S, follow_redirects=True) as client:
-                return await work(Source(client, repository, logins or NoLogins()))
+                return await work(RepositoryClient(client, repository, logins or NoLogins()))
     except REQUEST_ERRORS as error:
         raise ChartError(f"repository {repository}: {describe_error(error)}") from None
     except trio.TooSlowError:
         raise ChartError(f"repository {repository} did not respond within {_TIMEOUT_S:g} s") from None
 
 
-class Source:
+class RepositoryClient:
     """A client for one repository, which lives for the duration of one request."""
 
     def __init__(self, client: httpx2.AsyncClient, repository: ChartRepository, logins: RegistryLogins) -> None:

@@ -17,18 +17,18 @@ from referencing.exceptions import Unresolvable
 from api.formats.helm.charts.chart import Chart
 from api.formats.helm.charts.model import ChartError
 
-_MOST = 10
+_MAX_REPORTED_ERRORS = 10
 
 
 def check(chart: Chart, values: Mapping[str, Any]) -> None:
     """Validate values against the schemas of a chart and its subcharts. Raises ChartError with up to 10 errors."""
-    faults = list(_find_faults(chart, values, ""))
+    faults = list(_find_schema_errors(chart, values, ""))
     if faults:
-        more = [f"and {len(faults) - _MOST} more"] if len(faults) > _MOST else []
-        raise ChartError("; ".join([*faults[:_MOST], *more]))
+        more = [f"and {len(faults) - _MAX_REPORTED_ERRORS} more"] if len(faults) > _MAX_REPORTED_ERRORS else []
+        raise ChartError("; ".join([*faults[:_MAX_REPORTED_ERRORS], *more]))
 
 
-def _find_faults(chart: Chart, values: Mapping[str, Any], path: str) -> Iterator[str]:
+def _find_schema_errors(chart: Chart, values: Mapping[str, Any], path: str) -> Iterator[str]:
     if chart.schema is not None:
         try:
             schema = _drop_remote_references(json.loads(chart.schema))
@@ -40,7 +40,7 @@ def _find_faults(chart: Chart, values: Mapping[str, Any], path: str) -> Iterator
         except (ValueError, SchemaError, Unresolvable) as error:
             raise ChartError(f"chart {chart.name}: values.schema.json: {str(error).partition(chr(10))[0]}") from None
     for each in chart.subcharts:
-        yield from _find_faults(each, values[each.name], f"{path}{each.name}.")
+        yield from _find_schema_errors(each, values[each.name], f"{path}{each.name}.")
 
 
 def _drop_remote_references(schema: Any) -> Any:

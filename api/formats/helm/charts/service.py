@@ -6,17 +6,17 @@ import trio
 
 from api.deps import Deps
 from api.formats.helm.charts import dependencies, repository
-from api.formats.helm.charts.child import render_apart
+from api.formats.helm.charts.child import render_in_child_process
 from api.formats.helm.charts.model import (
     ChartRepository,
     ChartRequest,
     ChartSearch,
     ChartVersion,
     RenderedChart,
-    RepositoryAt,
+    RepositoryResolver,
 )
 
-_MOST_AT_ONCE = 2
+_MAX_CONCURRENT = 2
 """The limit on concurrent renders, and on concurrent searches. Each render may use up to 2 GiB."""
 
 
@@ -26,8 +26,8 @@ class HelmCharts:
     def __init__(self, deps: Deps) -> None:
         self._logins = deps.logins
         self._urls = deps.urls
-        self._slots = trio.CapacityLimiter(_MOST_AT_ONCE)
-        self._searches = trio.CapacityLimiter(_MOST_AT_ONCE)
+        self._slots = trio.CapacityLimiter(_MAX_CONCURRENT)
+        self._searches = trio.CapacityLimiter(_MAX_CONCURRENT)
 
     async def fetch(self, source: ChartRepository, chart: str, version: str = "", *, devel: bool = False) -> bytes:
         """Return the archive of the newest version of `chart` that satisfies `version`, such as ``^1.2``.
@@ -36,9 +36,9 @@ class HelmCharts:
         """
         return await repository.fetch(self._urls, source, chart, version, devel=devel, logins=self._logins)
 
-    async def complete(self, archive: bytes, repository_at: RepositoryAt) -> bytes:
+    async def complete(self, archive: bytes, repository_at: RepositoryResolver) -> bytes:
         """Return the chart archive with the subcharts that Chart.yaml lists but `charts/` lacks."""
-        return await dependencies.complete(archive, repository_at, self.fetch)
+        return await dependencies.add_missing_subcharts(archive, repository_at, self.fetch)
 
     async def search(self, source: ChartRepository, search: ChartSearch) -> list[ChartVersion]:
         """Return the matching chart versions in a repository, sorted by name and then newest first."""
@@ -47,4 +47,4 @@ class HelmCharts:
 
     async def render(self, request: ChartRequest) -> RenderedChart:
         async with self._slots:
-            return await render_apart(request)
+            return await render_in_child_process(request)

@@ -28,9 +28,9 @@ def prepare_values(chart: Chart, given: Mapping[str, Any]) -> tuple[Chart, Value
     missing = sorted(listed - {each.name for each in chart.subcharts})
     if missing:
         raise ChartError(f"Chart.yaml lists charts that are missing in charts/: {', '.join(missing)}")
-    chart = _drop_disabled(chart, _complete(chart, given, keep_none=False), _get_table(given, "tags"))
+    chart = _drop_disabled(chart, _merge_with_defaults(chart, given, keep_none=False), _get_table(given, "tags"))
     chart = _apply_imports(chart)
-    return chart, _complete(chart, given, keep_none=False)
+    return chart, _merge_with_defaults(chart, given, keep_none=False)
 
 
 def _drop_disabled(chart: Chart, values: Mapping[str, Any], tags: Mapping[str, Any]) -> Chart:
@@ -47,14 +47,15 @@ def _drop_disabled(chart: Chart, values: Mapping[str, Any], tags: Mapping[str, A
     subcharts = [
         each
         for each in chart.subcharts
-        if each.name not in disabled and not any(fits(dependency, each) for dependency in chart.dependencies)
+        if each.name not in disabled
+        and not any(matches_dependency(dependency, each) for dependency in chart.dependencies)
     ]
     for dependency in enabled:
-        found = next((each for each in chart.subcharts if fits(dependency, each)), None)
+        found = next((each for each in chart.subcharts if matches_dependency(dependency, each)), None)
         if found is not None:
             subcharts.append(replace(found, metadata={**found.metadata, "name": _get_name(dependency)}))
     subcharts = [
-        _drop_disabled(each, _complete(each, _get_table(values, each.name), keep_none=False), tags)
+        _drop_disabled(each, _merge_with_defaults(each, _get_table(values, each.name), keep_none=False), tags)
         for each in subcharts
     ]
     return replace(chart, subcharts=tuple(subcharts))
@@ -64,7 +65,7 @@ def _get_name(dependency: Mapping[str, Any]) -> str:
     return str(dependency.get("alias") or dependency["name"])
 
 
-def fits(dependency: Mapping[str, Any], chart: Chart) -> bool:
+def matches_dependency(dependency: Mapping[str, Any], chart: Chart) -> bool:
     """Return whether `chart` matches the name and version constraint of `dependency`."""
     version = str(dependency.get("version") or "")
     return chart.name == dependency["name"] and (not version or find_newest([chart.version], version) is not None)
@@ -88,7 +89,7 @@ def _apply_imports(chart: Chart) -> Chart:
     chart = replace(chart, subcharts=tuple(map(_apply_imports, chart.subcharts)))
     if not any(dependency.get("import-values") for dependency in chart.dependencies):
         return chart
-    defaults = _complete(chart, {}, keep_none=True)
+    defaults = _merge_with_defaults(chart, {}, keep_none=True)
     imported: Values = {}
     for dependency in chart.dependencies:
         values = _get_table(defaults, _get_name(dependency))
@@ -110,7 +111,7 @@ def _list_imports(dependency: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 # -- merging given values over defaults. None removes a default. With `keep_none`, the None is kept for a later merge.
 
 
-def _complete(chart: Chart, given: Mapping[str, Any], *, keep_none: bool) -> Values:
+def _merge_with_defaults(chart: Chart, given: Mapping[str, Any], *, keep_none: bool) -> Values:
     """Merge `given` over the defaults of `chart` and its subcharts, passing `global` down to the subcharts."""
     values = dict(given)
     names = {each.name for each in chart.subcharts}
@@ -129,7 +130,7 @@ def _complete(chart: Chart, given: Mapping[str, Any], *, keep_none: bool) -> Val
         if not isinstance(own, Mapping):
             raise ChartError(f"values: {each.name}: expected a mapping, the values of the subchart, got {own!r}")
         shared = _inherit_globals(_get_table(values, GLOBAL), _get_table(own, GLOBAL))
-        values[each.name] = _complete(each, {**own, GLOBAL: shared}, keep_none=keep_none)
+        values[each.name] = _merge_with_defaults(each, {**own, GLOBAL: shared}, keep_none=keep_none)
     return values
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.verbs import SEVERAL, add_list, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, run_for_each
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
@@ -45,7 +45,7 @@ def create(session: Session, name: str, role: str | None, expires_in: str | None
 
 
 @api_key.command()
-@click.argument("key", **SEVERAL)
+@click.argument("key", **MULTIPLE_NAMES)
 @pass_session
 def delete(session: Session, key: Sequence[str]) -> None:
     """Revoke API keys by name or ID, and all keys that were created with them."""

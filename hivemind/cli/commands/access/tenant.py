@@ -29,7 +29,7 @@ _QUOTAS = {
     "containers": ("max_containers", "Number of containers."),
     "services": ("max_services", "Number of services."),
 }
-_USED = ("cpu_usage", "memory_usage", "storage_usage", "container_count", "service_count")
+_USAGE_FIELDS = ("cpu_usage", "memory_usage", "storage_usage", "container_count", "service_count")
 """The API's usage fields for the resources in `_QUOTAS`, in the same order."""
 
 
@@ -76,7 +76,7 @@ def _format_row(answer: Row) -> Row:
     usage, quotas = answer["usage"], answer["resource_quotas"]
     rows = [
         {"resource": name, "used": format_with_unit(field, usage[field]), "quota": quotas.get(quota)}
-        for (name, (quota, _)), field in zip(_QUOTAS.items(), _USED, strict=True)
+        for (name, (quota, _)), field in zip(_QUOTAS.items(), _USAGE_FIELDS, strict=True)
     ]
     return {**{name: value for name, value in answer.items() if name not in ("usage", "resource_quotas")}, "use": rows}
 

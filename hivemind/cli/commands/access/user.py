@@ -11,7 +11,7 @@ import click
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import ask_password, password_stdin_option, read_password
-from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, add_request, run_for_each
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import collect_rows
 from hivemind.terminal.printing import show
@@ -46,7 +46,7 @@ def create(session: Session, username: str, role: str, password: str | None, pas
 
 
 @user.command()
-@click.argument("user_id", **SEVERAL)
+@click.argument("user_id", **MULTIPLE_NAMES)
 @click.option("--hand-to", metavar="USER", help="New owner of the user's automations.")
 @add_yes_option
 @pass_session

@@ -12,7 +12,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.verbs import add_request
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 
 _COLUMNS = {"KEY": "key", "VALUE": "value", "DEFAULT": "default", "EXPECTED": "expected", "WHAT": "description"}
 
@@ -31,7 +31,7 @@ def get(session: Session, key: str) -> None:
     matches = [row for row in rows if fnmatch.fnmatchcase(row["key"], key)]
     if not matches:
         click.echo(f"hivemind: setting {key!r} not found; `hivemind admin config get` lists all settings", err=True)
-        raise SystemExit(Exit.NOT_FOUND)
+        raise SystemExit(ExitCode.NOT_FOUND)
     if len(matches) == 1 and matches[0]["key"] == key:
         show(session.output, matches[0])
     else:

@@ -13,7 +13,7 @@ import click
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.deferred_imports import import_daemon_libraries
 from hivemind.settings import SETTINGS
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 
 
 def _add_settings(command: Any) -> Any:
@@ -47,7 +47,7 @@ def daemon(config: Path | None, **flags: Any) -> None:
         run_daemon(read(), read)
     except ConfigError as error:
         click.echo(f"hivemind: {error}", err=True)
-        sys.exit(Exit.USAGE)
+        sys.exit(ExitCode.USAGE)
     except StartupError as error:
         click.echo(f"hivemind: {error}", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)

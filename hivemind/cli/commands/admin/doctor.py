@@ -10,7 +10,7 @@ import click
 
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.interruptible import run_interruptible
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 
 
 @click.command()
@@ -34,7 +34,7 @@ def doctor(config: Path | None, data_dir: str | None, output: str) -> None:
         settings = load({"data_dir": data_dir}, os.environ, config)
     except ConfigError as error:
         click.echo(f"hivemind: {error}", err=True)
-        sys.exit(Exit.USAGE)
+        sys.exit(ExitCode.USAGE)
     found = run_interruptible(examine, settings)
     if output == "json":
         click.echo(msgspec.json.format(msgspec.json.encode(found)).decode())
@@ -44,4 +44,4 @@ def doctor(config: Path | None, data_dir: str | None, output: str) -> None:
             if finding.advice:
                 click.echo(f"{'':19} → {finding.advice}")
     if any(finding.level is Level.PROBLEM for finding in found):
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)

@@ -15,11 +15,11 @@ from consensus.durable import open_private_file
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 
 if TYPE_CHECKING:
     from consensus.replica.failed_entry import FailedEntry
-    from hivemind.recovery.lacks import Lack
+    from hivemind.recovery.lacks import MissingResource
 
 _ENTRIES_SHOWN = 10
 _FILE = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
@@ -48,7 +48,7 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
     """
     from hivemind.recovery import backup_file
 
-    with report_problems():
+    with exit_on_file_errors():
         if data_dir is not None:
             require_linux("--from")
             from hivemind.recovery import offline
@@ -88,11 +88,11 @@ def recover(data_dir: Path, yes: bool) -> None:
 
     if not yes:
         click.confirm(f"Make the node in {data_dir} the only voter of its cluster? This cannot be undone.", abort=True)
-    with report_problems():
+    with exit_on_file_errors():
         recovered = offline.recover(data_dir)
     show("table", recovered.summary)
-    show_lacks(recovered.elsewhere)
-    warn_of_entries(recovered.failed, data_dir)
+    show_missing_resources(recovered.elsewhere)
+    warn_of_failed_entries(recovered.failed, data_dir)
 
 
 @click.command()
@@ -105,14 +105,14 @@ def inspect(path: Path, output: str) -> None:
     """
     from hivemind.recovery import backup_file
 
-    with report_problems():
+    with exit_on_file_errors():
         if path.is_dir():
             require_linux("DATA_DIR")
             from hivemind.recovery import offline
 
             node = offline.describe(path)
             show(output, node.summary)
-            warn_of_entries(node.failed, path)
+            warn_of_failed_entries(node.failed, path)
         else:
             show(output, backup_file.describe(path))
 
@@ -143,14 +143,14 @@ def ca(data_dir: Path | None, fingerprint: bool) -> None:
 
 
 @contextmanager
-def report_problems() -> Iterator[None]:
+def exit_on_file_errors() -> Iterator[None]:
     """Turn file and data directory errors in the block into a one-line message, and exit.
 
     Log events are suppressed, because the commands print what matters themselves.
     """
     import structlog
 
-    from hivemind.recovery.backup_file import PROBLEMS
+    from hivemind.recovery.backup_file import BACKUP_ERRORS
 
     def drop(*_: object) -> NoReturn:
         raise structlog.DropEvent
@@ -159,23 +159,23 @@ def report_problems() -> Iterator[None]:
     structlog.configure(processors=[drop])
     try:
         yield
-    except PROBLEMS as error:
+    except BACKUP_ERRORS as error:
         fail(error)
     finally:
         structlog.configure(processors=before)
 
 
-def warn_of_entries(failed: Sequence[FailedEntry], data_dir: Path) -> None:
+def warn_of_failed_entries(failed: Sequence[FailedEntry], data_dir: Path) -> None:
     """Warn about Raft log entries that cannot be applied, and explain how to repair the node."""
-    from hivemind.recovery.repairs import explain_way_out
+    from hivemind.recovery.repairs import explain_failed_entry
 
     for number, entry in enumerate(failed[:_ENTRIES_SHOWN]):
-        click.echo(f"warning: {entry if number else explain_way_out(entry, data_dir)}", err=True)
+        click.echo(f"warning: {entry if number else explain_failed_entry(entry, data_dir)}", err=True)
     if len(failed) > _ENTRIES_SHOWN:
         click.echo(f"warning: {len(failed) - _ENTRIES_SHOWN} more entries cannot be applied", err=True)
 
 
-def show_lacks(lacks: Sequence[Lack]) -> None:
+def show_missing_resources(lacks: Sequence[MissingResource]) -> None:
     if lacks:
         click.echo("The cluster lacks the following. Once its nodes run, these commands bring it back:")
     for lack in lacks:
@@ -184,4 +184,4 @@ def show_lacks(lacks: Sequence[Lack]) -> None:
 
 def fail(error: Exception | str) -> NoReturn:
     click.echo(f"hivemind: {error}", err=True)
-    sys.exit(Exit.GENERAL)
+    sys.exit(ExitCode.GENERAL)

@@ -6,7 +6,7 @@ import sys
 
 import click
 
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 
 
 def require_linux(usage: str = "") -> None:
@@ -18,4 +18,4 @@ def require_linux(usage: str = "") -> None:
     if sys.platform != "linux":
         command = f"{click.get_current_context().command_path} {usage}".rstrip()
         click.echo(f"hivemind: `{command}` must run on a node's machine, and nodes need Linux", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)

@@ -9,7 +9,7 @@ import click
 
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.interruptible import run_interruptible
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 
 
 @click.command()
@@ -33,5 +33,5 @@ def reset_password(data_dir: Path | None, user: str) -> None:
         password = run_interruptible(password_reset.reset, data_dir or default_data_dir(), user)
     except PeerError as error:
         click.echo(f"hivemind: {error}", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
     click.echo(f"Password of {user} (shown only now): {password}")

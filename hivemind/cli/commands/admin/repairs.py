@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hivemind.cli.commands.admin.files import make_data_dir_option, report_problems, warn_of_entries
+from hivemind.cli.commands.admin.files import exit_on_file_errors, make_data_dir_option, warn_of_failed_entries
 from hivemind.cli.commands.admin.linux import require_linux
 
 if TYPE_CHECKING:
@@ -34,10 +34,10 @@ def skip_entry(index: Sequence[int], data_dir: Path) -> None:
     require_linux()
     from hivemind.recovery import repairs
 
-    with report_problems():
+    with exit_on_file_errors():
         done = repairs.skip_entries(data_dir, index)
     _show(done)
-    warn_of_entries(done.failed, data_dir)
+    warn_of_failed_entries(done.failed, data_dir)
 
 
 def _parse_position(context: click.Context, parameter: click.Parameter, value: str | None) -> tuple[int, int] | None:
@@ -64,7 +64,7 @@ def drop_row(table: str, key: str, data_dir: Path, at: tuple[int, int] | None) -
     require_linux()
     from hivemind.recovery import repairs
 
-    with report_problems():
+    with exit_on_file_errors():
         done = repairs.drop_row(data_dir, table, key, None if at is None else repairs.Position(*at))
     _show(done)
     if at is None:
@@ -83,7 +83,7 @@ def renew(data_dir: Path) -> None:
     require_linux()
     from hivemind.recovery import offline
 
-    with report_problems():
+    with exit_on_file_errors():
         identity = offline.renew_certificate(data_dir, time.time())
     until = identity.certificate.not_valid_after_utc
     click.echo(f"The certificate of node {identity.node_id} is valid until {until:%Y-%m-%d}. Start its daemon.")
@@ -99,7 +99,7 @@ def readmit(data_dir: Path) -> None:
     require_linux()
     from hivemind.lifecycle import clones
 
-    with report_problems():
+    with exit_on_file_errors():
         if not clones.readmit(data_dir):
             raise ValueError(f"--from: expected the data directory of a node that was refused as a clone: {data_dir}")
     click.echo("The node may rejoin its cluster. Start its daemon.")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.admin.files import fail, make_data_dir_option, report_problems, show_lacks
+from hivemind.cli.commands.admin.files import exit_on_file_errors, fail, make_data_dir_option, show_missing_resources
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option, point_option
 from hivemind.interruptible import run_interruptible
@@ -17,7 +17,7 @@ from hivemind.terminal.remarks import warn
 
 if TYPE_CHECKING:
     from hivemind.recovery.cluster_plan import ClusterPlan
-    from hivemind.recovery.restoring import Restoration
+    from hivemind.recovery.restoring import RestoreSummary
 
 CONFIG_OPTION = click.option(
     "--config",
@@ -65,7 +65,7 @@ def restore(
     and join token are new, and users must log in again.
     """
     require_linux()
-    data_dir, name = find_node(config, data_dir, name)
+    data_dir, name = resolve_data_dir_and_name(config, data_dir, name)
     is_repository = "://" in file or Path(file).is_dir()
     if is_repository:
         if key_from is not None:
@@ -75,7 +75,7 @@ def restore(
         raise click.UsageError(f"LOCATION: expected a directory or s3://BUCKET/PREFIX with these options, got {file!r}")
     else:
         done = _restore_file(Path(file), data_dir, name, key_from, reset_admin)
-    show_lacks([*done.unreadable, *done.lacks])
+    show_missing_resources([*done.unreadable, *done.lacks])
     if config is None:
         click.echo(f"Start the node:  systemctl start hivemind, or hivemind daemon --data-dir {data_dir}")
         if is_repository:
@@ -85,7 +85,7 @@ def restore(
         click.echo(f"Admin password (shown only now): {done.admin_password}")
 
 
-def find_node(config: Path | None, data_dir: Path | None, name: str | None) -> tuple[Path, str | None]:
+def resolve_data_dir_and_name(config: Path | None, data_dir: Path | None, name: str | None) -> tuple[Path, str | None]:
     """Return the data directory and the node name that the daemon will use. Raises click.UsageError."""
     import os
 
@@ -104,21 +104,21 @@ def find_node(config: Path | None, data_dir: Path | None, name: str | None) -> t
 
 
 def _generate_name() -> str:
-    from hivemind.config import generated_name
+    from hivemind.config import generate_node_id
 
-    return generated_name(socket.gethostname())
+    return generate_node_id(socket.gethostname())
 
 
 def _restore_file(
     file: Path, data_dir: Path, name: str | None, key_from: Path | None, reset_admin: bool
-) -> Restoration:
+) -> RestoreSummary:
     from hivemind.recovery import backup_file, restoring
     from runtime.peers.errors import IdentityBroken, IdentityMissing
 
     node_id = name or _generate_name()
     try:
         done = restoring.restore(file, data_dir, node_id=node_id, key_from=key_from, reset_admin=reset_admin)
-    except (*backup_file.PROBLEMS, IdentityBroken, IdentityMissing) as error:
+    except (*backup_file.BACKUP_ERRORS, IdentityBroken, IdentityMissing) as error:
         fail(error)
     _show_state(done)
     if key_from is None:
@@ -141,7 +141,7 @@ def _restore_repository(
     host_paths: tuple[str, ...],
     rehearsal: bool,
     **s3: Any,
-) -> Restoration:
+) -> RestoreSummary:
     from hivemind.lifecycle.errors import StartupError
     from hivemind.machine.cluster_restore import restore_cluster
     from hivemind.machine.service import ServiceError
@@ -160,7 +160,7 @@ def _restore_repository(
         repository = await Repository.unlock(given.open(), passphrase)
         return await cluster_plan.read_plan(repository, point=point, cluster=cluster, host_paths=host_paths)
 
-    with report_problems():
+    with exit_on_file_errors():
         try:
             unused_node.require_unused(data_dir)
             plan = run_interruptible(read)
@@ -186,7 +186,7 @@ def _restore_repository(
     return done
 
 
-def _show_state(done: Restoration) -> None:
+def _show_state(done: RestoreSummary) -> None:
     from consensus.clock_steps import TOLERANCE_S
     from consensus.encoding.timestamp import format_utc
     from consensus.model.quantity import duration_text

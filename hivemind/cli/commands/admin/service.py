@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from hivemind.cli.commands.admin.linux import require_linux
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 
 _CONFIG = Path("/etc/hivemind/config.yaml")
 
@@ -33,17 +33,17 @@ def install_service(config: Path, only_print: bool) -> None:
     from hivemind.machine import service
 
     if only_print:
-        click.echo(service.unit(config.absolute()), nl=False)
+        click.echo(service.render_unit(config.absolute()), nl=False)
         return
     try:
         was_member = os.access(config, os.R_OK) and has_identity(load({}, {}, config).data_dir)
         settings = service.install(config.absolute())
     except ConfigError as error:
         click.echo(f"hivemind: {error}", err=True)
-        sys.exit(Exit.USAGE)
+        sys.exit(ExitCode.USAGE)
     except (service.ServiceError, OSError) as error:
         click.echo(f"hivemind: {error}", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
     click.echo(f"{service.NAME} is running with the settings in {config}.")
     if settings.runtime == "auto" and service.runs_without_containers(settings):
         click.echo(
@@ -69,5 +69,5 @@ def uninstall_service() -> None:
         service.uninstall()
     except (service.ServiceError, OSError) as error:
         click.echo(f"hivemind: {error}", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
     click.echo(f"{service.NAME} is removed. Its settings and data stay in /etc/hivemind and /var/lib/hivemind.")

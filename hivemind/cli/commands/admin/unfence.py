@@ -11,7 +11,7 @@ from pathlib import Path
 
 import click
 
-from hivemind.cli.commands.admin.files import make_data_dir_option, report_problems
+from hivemind.cli.commands.admin.files import exit_on_file_errors, make_data_dir_option
 from hivemind.cli.commands.admin.linux import require_linux
 
 _WAIT_S, _POLL_S = 10.0, 0.1
@@ -33,7 +33,7 @@ def unfence(data_dir: Path) -> None:
             "If the other machines are still running, two writers will accept requests. Are they off?", abort=True
         )
     order = OverrideFile(data_dir)
-    with report_problems():
+    with exit_on_file_errors():
         order.asked.touch()
         try:
             until_s = time.monotonic() + _WAIT_S

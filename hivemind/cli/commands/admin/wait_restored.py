@@ -9,7 +9,7 @@ import click
 
 from hivemind.cli.commands.admin.files import make_data_dir_option
 from hivemind.cli.commands.admin.linux import require_linux
-from hivemind.cli.commands.admin.restore import CONFIG_OPTION, find_node
+from hivemind.cli.commands.admin.restore import CONFIG_OPTION, resolve_data_dir_and_name
 from hivemind.interruptible import run_interruptible
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ def wait_restored(data_dir: Path | None, config: Path | None, timeout: int) -> N
     Run it on the restored node; no login is needed. Interrupting it does not stop the restore.
     """
     require_linux()
-    progress = run_interruptible(_follow, find_node(config, data_dir, None)[0], timeout)
+    progress = run_interruptible(_follow, resolve_data_dir_and_name(config, data_dir, None)[0], timeout)
     for stack in progress.stacks:
         click.echo(f"{stack.name}: {stack.message}")
     if down := [stack.name for stack in progress.stacks if not stack.is_running]:

@@ -11,7 +11,7 @@ from hivemind.cli.commands.apps import replicas as app_replicas
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.lazy_commands import LazyCommands
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs
-from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, add_request, run_for_each
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 from hivemind.terminal.readable import format_ports
@@ -40,7 +40,7 @@ _PORTS = {
 }
 
 
-_OTHERS = {
+_LAZY_SUBCOMMANDS = {
     "deploy": "commands.apps.deploy:deploy",
     "plan": "commands.apps.deploy:plan",
     "update": "commands.apps.update:update",
@@ -54,7 +54,7 @@ _OTHERS = {
 """Subcommands that are loaded lazily, because their flags are slow to import."""
 
 
-@click.group(commands=LazyCommands(_OTHERS))
+@click.group(commands=LazyCommands(_LAZY_SUBCOMMANDS))
 def app() -> None:
     """Manage apps."""
 
@@ -63,7 +63,7 @@ add_list(app, "/apps", "apps", _COLUMNS, "List apps.", row=format_ports)
 
 
 @app.command()
-@click.argument("name", **SEVERAL)
+@click.argument("name", **MULTIPLE_NAMES)
 @details_options
 def info(session: Session, name: Sequence[str]) -> None:
     """Show apps, their containers, and why any do not start."""
@@ -108,7 +108,7 @@ def ports(session: Session, name: str, port: str | None) -> None:
 
 
 @app.command()
-@click.argument("name", **SEVERAL)
+@click.argument("name", **MULTIPLE_NAMES)
 @log_options
 def logs(session: Session, name: Sequence[str], **options: Any) -> None:
     """Show app logs, with the container's name on each line."""

@@ -15,20 +15,20 @@ from hivemind.cli.commands.apps import update as app_update
 from hivemind.cli.connection.own_namespace import confirm_replacing
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.specs.app_spec import deploy_body
-from hivemind.cli.specs.container_args import WithContainerArgs
+from hivemind.cli.specs.app_spec import make_deploy_body
+from hivemind.cli.specs.container_args import ContainerArgsCommand
 from hivemind.cli.specs.spec_options import add_spec_options
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_warnings, show, show_result
-from hivemind.terminal.remarks import Exit, print_remark
+from hivemind.terminal.remarks import ExitCode, print_remark
 
-_MOST_PORTS = 5
+_MAX_LISTED_PORTS = 5
 _SCHEMES = {**dict.fromkeys((80, 3000, 5000, 8000, 8080), "http"), 443: "https", 8443: "https"}
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the replicas to become healthy.")
 
 
-@click.command(cls=WithContainerArgs)
+@click.command(cls=ContainerArgsCommand)
 @click.option("--name", help="Name of the app.")
 @add_spec_options
 @_detach
@@ -45,7 +45,7 @@ def deploy(session: Session, file: Path | None, detach: bool, timeout: float, **
 
 def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float, **options: Any) -> None:
     """Deploy the app that `file` and the options of `add_spec_options` describe."""
-    body = deploy_body(file, **options)
+    body = make_deploy_body(file, **options)
     session = session.narrow_to(body)
     if file is not None and (namespace := _find_namespace(session, body["name"])) is not None:
         session.ask(lambda client: confirm_replacing(client, body["name"], namespace))
@@ -90,7 +90,7 @@ def list_urls(spec: Mapping[str, Any], server: str) -> list[str]:
         f"{'http' if route.get('tls') == 'off' else 'https'}://{route['domain']}{route.get('path', '/')}"
         for route in spec.get("routes") or ()
     ]
-    for port in [port for port in spec.get("ports") or () if port.get("host_port")][:_MOST_PORTS]:
+    for port in [port for port in spec.get("ports") or () if port.get("host_port")][:_MAX_LISTED_PORTS]:
         address = port.get("host_address") if port.get("host_address") not in (None, "0.0.0.0", "::") else host
         place = f"{f'[{address}]' if ':' in address else address}:{port['host_port']}"
         protocol = port.get("protocol", "tcp").lower()
@@ -112,7 +112,7 @@ def _find_namespace(session: Session, name: str) -> str | None:
     return str(app.get("namespace", DEFAULT))  # Servers of the first version have no namespaces.
 
 
-@click.command(cls=WithContainerArgs)
+@click.command(cls=ContainerArgsCommand)
 @click.option("--name", help="Name of the app.")
 @add_spec_options
 @click.argument("args", nargs=-1)
@@ -122,16 +122,16 @@ def plan(session: Session, file: Path | None, **options: Any) -> None:
 
     For an existing app, also show the spec changes.
     """
-    body = deploy_body(file, **options)
+    body = make_deploy_body(file, **options)
     session = session.narrow_to(body)
     query = {"dry_run": True, "update": True}
     answer = session.ask(lambda client: client.request("POST", "/deploy", body=body, params=query)).data
     if session.output == "table" and (namespace := _find_namespace(session, body["name"])) is not None:
         title = "app" if namespace == DEFAULT else f"app in namespace {namespace}"
-        app_update.show_changes(app_update.fetch_present_spec(session, body["name"]), title, body, "deploy")
+        app_update.show_changes(app_update.fetch_current_spec(session, body["name"]), title, body, "deploy")
     _show_plan(session, body, answer)
     if any(placement["node_id"] is None for placement in answer["placements"]):
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
 
 
 def _show_plan(session: Session, body: dict[str, Any], answer: dict[str, Any]) -> None:

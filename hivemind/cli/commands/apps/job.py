@@ -8,18 +8,18 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.own_namespace import change_own
+from hivemind.cli.connection.own_namespace import change_in_namespace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body, unquote_numbers
 from hivemind.cli.specs.app_spec import add_settings, apply_options, get_mapping, merge
-from hivemind.cli.specs.container_args import WithContainerArgs
+from hivemind.cli.specs.container_args import ContainerArgsCommand
 from hivemind.cli.specs.container_options import CONTAINER_OPTIONS, CORES
 from hivemind.cli.specs.env_options import ENV_OPTIONS, apply_env_flags
 from hivemind.cli.specs.mount_forms import MOUNT_OPTIONS, add_mounts
 from hivemind.cli.specs.short_forms import expand_short_forms, parse_pair
-from hivemind.cli.specs.stack_members import note_manual_change
-from hivemind.cli.specs.unset import clear, unset_option
+from hivemind.cli.specs.stack_members import warn_of_manual_change
+from hivemind.cli.specs.unset import unset_fields, unset_option
 from hivemind.cli.templates.logs import log_options, print_logs
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
@@ -52,7 +52,7 @@ _RUN_COLUMNS = {
     "FINISHED": "finished_at",
     "MESSAGE": "message",
 }
-_PLAIN = (
+_DIRECT_FIELDS = (
     "name", "image", "resolve_image", "schedule", "time_zone", "concurrency_policy", "completions",
     "parallelism", "backoff_limit", "retry_delay", "timeout", "node_affinity", "priority_class",
 )  # fmt: skip
@@ -93,7 +93,7 @@ def _make_body(
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
     body = dict(base)
-    apply_options(body, options, _PLAIN)
+    apply_options(body, options, _DIRECT_FIELDS)
     merge(body, "resources", {k: v for k, v in (("cpu", cpu), ("memory", memory)) if v is not None})
     if env or env_files or env_rm:
         body["env"] = apply_env_flags(get_mapping(body, "env"), env, env_files, env_rm)
@@ -152,7 +152,7 @@ _SPEC_OPTIONS = (
 _add_spec_options = combine_options(_SPEC_OPTIONS)
 
 
-@job.command(cls=WithContainerArgs)
+@job.command(cls=ContainerArgsCommand)
 @_add_spec_options
 @click.option("--wait/--detach", " /-d", help="Wait for the first run, and fail if it fails (default: do not wait).")
 @pass_session
@@ -171,7 +171,7 @@ def create(session: Session, file: Path | None, wait: bool, **options: Any) -> N
         wait_for_run(session, body["name"], answer["run_id"])
 
 
-class _WithName(WithContainerArgs):
+class _WithName(ContainerArgsCommand):
     """A command whose first argument before ``--`` is the job's name, unless --name or --file is given."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -208,9 +208,9 @@ def update(session: Session, file: Path | None, unset: Sequence[str], **options:
     from consensus.model.job import JobSpec
 
     base = _fetch_spec(session, options["name"]) if file is None else _read_job_file(file)
-    clear(base, unset, JobSpec, file=file)
+    unset_fields(base, unset, JobSpec, file=file)
     body = _make_body(base, **options)
-    note_manual_change(body)
+    warn_of_manual_change(body)
     session = session.narrow_to(body)
     answer = session.ask(lambda client: client.put(f"/jobs/{path_part(body['name'])}", body))
     show(session.output, print_warnings(session.output, answer))
@@ -270,7 +270,7 @@ def delete(session: Session, name: str, run_id: str | None) -> None:
     """Delete a job and all its runs, or one finished run."""
     job = f"/jobs/{path_part(name)}"
     path = job if run_id is None else f"{job}/runs/{path_part(run_id)}"
-    show(session.output, session.ask(lambda client: change_own(client, job, lambda: client.delete(path))))
+    show(session.output, session.ask(lambda client: change_in_namespace(client, job, lambda: client.delete(path))))
 
 
 @job.command()

@@ -14,7 +14,7 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.specs.app_spec import get_mapping, merge, pick_given
 from hivemind.cli.specs.short_forms import parse_pair
-from hivemind.cli.specs.strategy_options import TYPES
+from hivemind.cli.specs.strategy_options import STRATEGY_TYPES
 from hivemind.cli.templates.rows import list_options
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
@@ -95,12 +95,14 @@ _SPEC_OPTIONS = (
     click.option("--cache", multiple=True, metavar="PATH", help="Cache this directory between runs (repeatable)."),
     click.option("--build-arg", multiple=True, metavar="KEY=VALUE", help="Set a build variable (repeatable)."),
     click.option("--replicas", type=int, help="Number of replicas of the app."),
-    click.option("--strategy", type=click.Choice(TYPES), help="Update strategy of the app (default: the app's)."),
+    click.option(
+        "--strategy", type=click.Choice(STRATEGY_TYPES), help="Update strategy of the app (default: the app's)."
+    ),
     click.option("--no-deploy", is_flag=True, help="Only build and test."),
 )
 
 
-_PLAIN = (
+_DIRECT_FIELDS = (
     "name",
     "repository_url",
     "repository_secret",
@@ -120,7 +122,7 @@ _add_spec_options = combine_options(_SPEC_OPTIONS)
 @pass_session
 def create(session: Session, file: Path | None, **options: Any) -> None:
     """Create a pipeline."""
-    _take_name(options)
+    _merge_name_argument(options)
     body = _make_body({} if file is None else read_body(file), options)
     answer = session.narrow_to(body).run(lambda client: client.post("/cicd/pipelines", body))
     show(session.output, print_warnings(session.output, answer))
@@ -131,7 +133,7 @@ def create(session: Session, file: Path | None, **options: Any) -> None:
 @pass_session
 def update(session: Session, file: Path | None, **options: Any) -> None:
     """Update a pipeline. Flags override its current settings, or --file; --schedule '' removes the schedule."""
-    _take_name(options)
+    _merge_name_argument(options)
     if file is not None:
         base = read_body(file)
     elif options["name"]:
@@ -143,7 +145,7 @@ def update(session: Session, file: Path | None, **options: Any) -> None:
     show(session.output, session.narrow_to(body).run(lambda client: client.put(path, body)))
 
 
-def _take_name(options: dict[str, Any]) -> None:
+def _merge_name_argument(options: dict[str, Any]) -> None:
     """Merge the positional name, as in `hivemind pipeline update web`, into ``options["name"]``.
 
     Raises click.UsageError if it conflicts with --name.
@@ -157,7 +159,7 @@ def _take_name(options: dict[str, Any]) -> None:
 def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
     """Build a pipeline's request body from `base`, with the flags taking precedence. Raises click.UsageError."""
     body = dict(base)
-    body |= pick_given(options, _PLAIN)
+    body |= pick_given(options, _DIRECT_FIELDS)
     for part, names in (
         ("build_config", ("docker_image", "build_command", "host_key")),
         ("test_config", ("test_command", "reports_path")),
@@ -335,7 +337,7 @@ def print_log(
 
     `stops_at` returns whether to stop before a line.
     """
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     async def work(client: Client) -> str:
         offset, attempt, waits_for, reason = 0, 0, "", ""
@@ -362,7 +364,7 @@ def print_log(
                     reason = part["message"] if part["ended"] else ""
                     return bool(part["ended"]) or not follow
 
-        await (look_until(is_complete) if follow else is_complete())
+        await (poll_until(is_complete) if follow else is_complete())
         return reason
 
     return session.run(work)

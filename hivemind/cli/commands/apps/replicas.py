@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.templates.verbs import SEVERAL, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 
@@ -24,7 +24,7 @@ _timeout = click.option(
 
 
 @click.command()
-@click.argument("name", metavar="NAME REPLICAS | NAME=REPLICAS...", **SEVERAL)
+@click.argument("name", metavar="NAME REPLICAS | NAME=REPLICAS...", **MULTIPLE_NAMES)
 @_detach
 @_timeout
 @pass_session
@@ -64,13 +64,13 @@ def _resize(
         typed: the argument that the user typed for an app, if it was not just the name.
         message: replaces the API's message in table output.
     """
-    from hivemind.cli.connection.own_namespace import change_own
+    from hivemind.cli.connection.own_namespace import change_in_namespace
 
     changed: list[str] = []
 
     async def work(client: AsyncRequests, name: str) -> Any:
         path = f"/apps/{path_part(name)}"
-        answer = await change_own(client, path, lambda: send(client, name), typed=typed.get(name, ""))
+        answer = await change_in_namespace(client, path, lambda: send(client, name), typed=typed.get(name, ""))
         changed.append(name)
         return answer if message is None or session.output != "table" else {**answer, "message": message}
 
@@ -136,7 +136,7 @@ def start(session: Session, name: Sequence[str], every: bool, detach: bool, time
 
 
 async def _stop(client: AsyncRequests, name: str) -> Any:
-    return await _post_if_known(client, f"/apps/{path_part(name)}/stop") or await _scale(client, name, 0)
+    return await _post_if_supported(client, f"/apps/{path_part(name)}/stop") or await _scale(client, name, 0)
 
 
 async def _stop_after_dump(client: AsyncRequests, name: str) -> Any:
@@ -144,7 +144,7 @@ async def _stop_after_dump(client: AsyncRequests, name: str) -> Any:
 
 
 async def _start(client: AsyncRequests, name: str) -> Any:
-    answer = await _post_if_known(client, f"/apps/{path_part(name)}/start")
+    answer = await _post_if_supported(client, f"/apps/{path_part(name)}/start")
     return answer or await _scale(client, name, await _fetch_replicas_before_stop(client, name))
 
 
@@ -152,7 +152,7 @@ async def _scale(client: AsyncRequests, name: str, replicas: int) -> Any:
     return await client.post("/scale", {"name": name, "replicas": replicas})
 
 
-async def _post_if_known(client: AsyncRequests, path: str) -> Any:
+async def _post_if_supported(client: AsyncRequests, path: str) -> Any:
     """POST to `path` and return the response, or None if the node's version does not have this operation."""
     from hivemind.client import ApiError
 
@@ -186,11 +186,11 @@ async def _fetch_replicas_before_stop(client: AsyncRequests, name: str) -> int:
 def restart(session: Session, name: Sequence[str], every: bool) -> None:
     """Replace the replicas of apps one by one."""
 
-    from hivemind.cli.connection.own_namespace import change_own
+    from hivemind.cli.connection.own_namespace import change_in_namespace
 
     async def work(client: AsyncRequests, name: str) -> Any:
         path = f"/apps/{path_part(name)}"
-        answer = await change_own(client, path, lambda: client.post("/restart", {"name": name}))
+        answer = await change_in_namespace(client, path, lambda: client.post("/restart", {"name": name}))
         text = f"Its replicas are replaced one by one: `hivemind wait {session.qualify(name)}` waits for them"
         return answer if session.output != "table" else {**answer, "message": text}
 

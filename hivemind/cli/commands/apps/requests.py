@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.logs import parse_moment
+from hivemind.cli.templates.logs import parse_time_option
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import print_remark
@@ -18,7 +18,7 @@ from hivemind.terminal.table import escape_controls
 if TYPE_CHECKING:
     from hivemind.client import Client
 
-_MOST = 10_000
+_MAX_REQUESTS = 10_000
 _PAUSE_S = 1.0
 _OVERLAP_S = 5.0
 """How far successive polls overlap. Requests may be logged out of order, and clocks differ between machines."""
@@ -27,9 +27,9 @@ _OVERLAP_S = 5.0
 @click.command()
 @click.argument("name")
 @click.option("--follow", "-f", is_flag=True, help="Stream new requests until Ctrl-C.")
-@click.option("--tail", "limit", type=click.IntRange(1, _MOST), default=100, show_default=True, metavar="N")
+@click.option("--tail", "limit", type=click.IntRange(1, _MAX_REQUESTS), default=100, show_default=True, metavar="N")
 @click.option(
-    "--since", callback=parse_moment, help="Only after this time: RFC 3339, Unix seconds, or relative such as 5m."
+    "--since", callback=parse_time_option, help="Only after this time: RFC 3339, Unix seconds, or relative such as 5m."
 )
 @click.option("--status", help="Only this status, such as 404, or class, such as 5xx.")
 @click.option("--node", help="Only requests handled by this node.")
@@ -59,7 +59,7 @@ def requests(
         while follow:
             await trio.sleep(_PAUSE_S)
             since_s, began_s = began_s - _OVERLAP_S, time.time()
-            answer = await client.get(path, limit=_MOST, since=f"{since_s:.3f}", **query)
+            answer = await client.get(path, limit=_MAX_REQUESTS, since=f"{since_s:.3f}", **query)
             shown = _print(session, answer["requests"], shown)
 
     try:

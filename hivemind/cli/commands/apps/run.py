@@ -10,10 +10,10 @@ import click
 
 from hivemind.cli.commands.apps.deploy import deploy, deploy_app
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.specs.app_spec import deploy_body
+from hivemind.cli.specs.app_spec import make_deploy_body
 from hivemind.terminal.remarks import print_remark
 
-_ANSWERS = {
+_UNSUPPORTED_FLAG_HINTS = {
     "--annotation": "--label KEY=VALUE sets a label",
     "--cpuset-cpus": "--cpu-limit limits the cores that a container may use, and not which",
     "--ip": "containers find each other by name; their addresses change",
@@ -29,7 +29,7 @@ _ANSWERS = {
 """Maps unsupported flags of ``docker run`` to a hint about what to use instead."""
 
 
-class _Run(click.Command):
+class _RunCommand(click.Command):
     """The command class of `run`, which explains unsupported Docker flags.
 
     As in Docker, ``-h NAME`` sets the hostname. Without a value, ``-h`` prints the help, as it does for other commands.
@@ -39,7 +39,7 @@ class _Run(click.Command):
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:
-            if (answer := _ANSWERS.get(error.option_name)) is None:
+            if (answer := _UNSUPPORTED_FLAG_HINTS.get(error.option_name)) is None:
                 raise
             raise click.UsageError(f"{error.option_name}: {answer}", ctx) from None
         except click.BadOptionUsage as error:
@@ -48,7 +48,7 @@ class _Run(click.Command):
             return super().parse_args(ctx, ["--help"])
 
 
-@click.command(cls=_Run, context_settings={"allow_interspersed_args": False, "help_option_names": ["--help"]})
+@click.command(cls=_RunCommand, context_settings={"allow_interspersed_args": False, "help_option_names": ["--help"]})
 @click.option("--hostname", "-h", help="Host name in the container.")
 @click.option("--pull", type=click.Choice(["always", "missing"]), hidden=True, expose_value=False)
 @click.option("--expose", multiple=True, hidden=True, expose_value=False)
@@ -92,10 +92,10 @@ def run(
             print_remark(f"note: with --detach, the app runs until `hivemind rm {argument}`, despite --rm")
         deploy_app(session, file=None, image=image, args=args, name=name or _derive_name(image), **options)
         return
-    from hivemind.cli.commands.apps.run_once import make_name, run_once
+    from hivemind.cli.commands.apps.run_once import make_unique_name, run_once
 
     del options["detach"], options["timeout"]
-    body = deploy_body(None, image=image, args=args, name=name or make_name(_derive_name(image)), **options)
+    body = make_deploy_body(None, image=image, args=args, name=name or make_unique_name(_derive_name(image)), **options)
     sys.exit(run_once(session.narrow_to(body), body, interactive=interactive or terminal, terminal=terminal))
 
 

@@ -14,14 +14,14 @@ from msgspec.structs import replace
 from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
-from hivemind.interruptible import list_ending_signals
-from hivemind.terminal.remarks import Exit
+from hivemind.interruptible import list_termination_signals
+from hivemind.terminal.remarks import ExitCode
 
 if TYPE_CHECKING:
     from hivemind.client import Client
 
 _WAITING = ("pending", "assigned", "preparing", "starting")
-_FOREVER = ["sleep", "2147483647"]
+_SLEEP_FOREVER = ["sleep", "2147483647"]
 """A placeholder command that keeps the container alive while the user's command runs in it.
 
 Every image with a shell has `sleep`.
@@ -29,7 +29,7 @@ Every image with a shell has `sleep`.
 _SHELL = ("sh",)
 
 
-def make_name(name: str) -> str:
+def make_unique_name(name: str) -> str:
     """Return `name` with a random suffix that makes it unique, such as ``busybox-3f9a1c``."""
     return f"{name[:40]}-{secrets.token_hex(3)}"
 
@@ -46,10 +46,10 @@ def run_once(session: Session, body: dict[str, Any], *, interactive: bool, termi
     body = {**body, "restart": {"policy": "no"}}
     if interactive:
         command = (*body.get("entrypoint", ()), *body.pop("args", ())) or _SHELL
-        body["entrypoint"] = _FOREVER
+        body["entrypoint"] = _SLEEP_FOREVER
     session.ask(lambda client: client.post("/deploy", body))
     name = body["name"]
-    _heed_signals()
+    _treat_signals_as_interrupt()
     try:
         if session.namespace is None:
             # Pin the namespace. Once the app is deleted, its bare name could resolve to an app in another namespace.
@@ -74,18 +74,18 @@ def _delete(session: Session, name: str) -> None:
             raise
 
 
-def _heed_signals() -> None:
+def _treat_signals_as_interrupt() -> None:
     """Handle SIGTERM and SIGHUP like Ctrl-C, so that the app is still deleted."""
     if threading.current_thread() is not threading.main_thread():
         return
-    for each in list_ending_signals():
+    for each in list_termination_signals():
         if signal.getsignal(each) is signal.SIG_DFL:
             signal.signal(each, lambda *_: signal.raise_signal(signal.SIGINT))
 
 
 async def _wait_for_start(client: Client, name: str) -> str:
     """Wait until the app's container is running or has exited, and return its ID. Prints the reasons for waiting."""
-    from hivemind.watching.polling import look_on_events
+    from hivemind.watching.polling import poll_on_events
 
     container: dict[str, Any] = {}
     said = ""
@@ -101,7 +101,7 @@ async def _wait_for_start(client: Client, name: str) -> str:
             return False
         return True
 
-    await look_on_events(client, f"app/{name}", look, float("inf"))
+    await poll_on_events(client, f"app/{name}", look, float("inf"))
     if (await client.get(f"/containers/{path_part(container['id'])}"))["started_at"] is None:
         raise click.ClickException(f"the container cannot start: {container['message']}")
     return str(container["id"])
@@ -112,10 +112,10 @@ def _follow(session: Session, container: str) -> int:
     from hivemind.cli.templates.logs import print_logs
 
     if not print_logs(session, "containers", container, follow=True):
-        return Exit.INTERRUPTED
+        return ExitCode.INTERRUPTED
 
     async def ended(client: Client) -> dict[str, Any]:
-        from hivemind.watching.polling import look_until
+        from hivemind.watching.polling import poll_until
 
         state: dict[str, Any] = {}
 
@@ -124,7 +124,7 @@ def _follow(session: Session, container: str) -> int:
             state = await client.get(f"/containers/{path_part(container)}")
             return state["status"] in ("completed", "failed", "stopped", "lost")
 
-        await look_until(look)
+        await poll_until(look)
         return state
 
     state = session.run(ended)

@@ -12,12 +12,12 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.specs.app_spec import deploy_body, drop_defaults, read_file_spec
-from hivemind.cli.specs.container_args import WithContainerArgs
+from hivemind.cli.specs.app_spec import drop_defaults, make_deploy_body, read_file_spec
+from hivemind.cli.specs.container_args import ContainerArgsCommand
 from hivemind.cli.specs.spec_options import add_spec_options
-from hivemind.cli.specs.stack_members import find_stack, note_manual_change
+from hivemind.cli.specs.stack_members import find_stack, warn_of_manual_change
 from hivemind.cli.specs.strategy_options import add_strategy_options, make_strategy_body
-from hivemind.cli.specs.unset import clear, unset_option
+from hivemind.cli.specs.unset import unset_fields, unset_option
 from hivemind.client import ClientError
 from hivemind.client.address import path_part
 from hivemind.deploying.older_nodes import send_with_flag
@@ -27,7 +27,7 @@ from hivemind.terminal.remarks import print_remark
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
-_WORDS = ("args", "command", "entrypoint")
+_COMMAND_FIELDS = ("args", "command", "entrypoint")
 """The spec's list fields that form a single value, and so are never merged item by item."""
 _COLUMNS = {
     "REVISION": "number",
@@ -54,7 +54,7 @@ def _fetch_revisions(session: Session, name: str) -> list[dict[str, Any]]:
     return revisions
 
 
-def _fetch_present(session: Session, name: str) -> tuple[dict[str, Any], int]:
+def _fetch_current_revision(session: Session, name: str) -> tuple[dict[str, Any], int]:
     """Return an app's newest revision and its current replica count, which revisions do not track."""
     app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
     return _fetch_revisions(session, name)[0], app["replicas"]
@@ -67,7 +67,7 @@ def _fetch_revision(session: Session, name: str, number: int) -> dict[str, Any]:
     raise click.UsageError(f"app {name!r} has no revision {number}; see `hivemind app history {session.qualify(name)}`")
 
 
-@click.command(cls=WithContainerArgs)
+@click.command(cls=ContainerArgsCommand)
 @click.argument("name")
 @add_spec_options
 @add_strategy_options
@@ -99,13 +99,13 @@ def update(
 
     strategy = make_strategy_body(options)
     base = session.run(lambda client: client.app_spec(name)) if file is None else {}
-    clear(base, unset, AppSpec, file=file)
-    body = deploy_body(file, base=base, name=name, **options)
+    unset_fields(base, unset, AppSpec, file=file)
+    body = make_deploy_body(file, base=base, name=name, **options)
     if add:
         body |= _merge_lists(base, body)
     if strategy is not None:
         body["update_strategy"] = strategy
-    note_manual_change(body)
+    warn_of_manual_change(body)
     roll_out(session.narrow_to(body), body, detach, timeout, pulls=options["image"] is not None)
 
 
@@ -114,14 +114,14 @@ def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str
     return {
         name: [*before[name], *(item for item in items if item not in before[name])]
         for name, items in body.items()
-        if isinstance(items, list) and name not in _WORDS and before.get(name) and items != before[name]
+        if isinstance(items, list) and name not in _COMMAND_FIELDS and before.get(name) and items != before[name]
     }
 
 
 def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: float, *, pulls: bool = False) -> None:
     """Update the app to the spec `body`. Prints "unchanged" if the app already had this spec."""
     path = f"/apps/{path_part(body['name'])}"
-    before = _fetch_present(session, body["name"])
+    before = _fetch_current_revision(session, body["name"])
 
     def put(**params: str) -> Any:
         return session.ask(lambda client: client.request("PUT", path, body=body, params=params)).data
@@ -136,7 +136,7 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
         if body.get("database") and not before[0]["spec"].get("database"):
             names = [each["name"] for each in body.get("volumes", ()) if not each.get("per_replica")]
             wait_for_replication(session, names)
-        is_unchanged = _fetch_present(session, body["name"]) == before
+        is_unchanged = _fetch_current_revision(session, body["name"]) == before
         answer = {**answer, "message": "unchanged" if is_unchanged else message}
         outcome = "unchanged" if is_unchanged else "updated"
     show_result(session.output, answer, f"{body['name']} is {outcome}.")
@@ -171,7 +171,7 @@ def diff(session: Session, name: str, old: int | None, new: int | None, file: Pa
     if file is not None:
         if old is not None:
             raise click.UsageError("--file is compared with the current revision: expected no numbers")
-        show_changes(fetch_present_spec(session, name), "app", read_file_spec(file, name), str(file))
+        show_changes(fetch_current_spec(session, name), "app", read_file_spec(file, name), str(file))
         return
     revisions = _fetch_revisions(session, name)
     if old is None and len(revisions) == 1:
@@ -195,7 +195,7 @@ def show_changes(old: Mapping[str, Any], old_name: str, new: Mapping[str, Any], 
         click.echo(line)
 
 
-def fetch_present_spec(session: Session, name: str) -> dict[str, Any]:
+def fetch_current_spec(session: Session, name: str) -> dict[str, Any]:
     """Return the app's current spec as a user would write it, without the resolved image digests."""
     spec: dict[str, Any] = session.run(lambda client: client.app_spec(name))
     for container in (spec, *spec.get("init_containers", ()), *spec.get("sidecars", ())):
@@ -209,7 +209,7 @@ def fetch_present_spec(session: Session, name: str) -> dict[str, Any]:
 @pass_session
 def export(session: Session, name: str) -> None:
     """Print an app's spec, for `app deploy --file`."""
-    click.echo(format_yaml(drop_defaults(fetch_present_spec(session, name))), nl=False)
+    click.echo(format_yaml(drop_defaults(fetch_current_spec(session, name))), nl=False)
 
 
 @click.command()
@@ -219,7 +219,7 @@ def export(session: Session, name: str) -> None:
 @pass_session
 def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
     """Edit an app's spec in $VISUAL, $EDITOR or vi."""
-    before = format_yaml(drop_defaults(fetch_present_spec(session, name)))
+    before = format_yaml(drop_defaults(fetch_current_spec(session, name)))
     with tempfile.NamedTemporaryFile("w", prefix="hivemind-", suffix=".yaml", encoding="utf-8", delete=False) as copy:
         copy.write(before)
     file = Path(copy.name)
@@ -229,7 +229,7 @@ def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
             click.echo("unchanged")
         else:
             body = read_file_spec(file, name)
-            note_manual_change(body)
+            warn_of_manual_change(body)
             roll_out(session.narrow_to(body), body, detach, timeout)
     except (click.ClickException, ClientError):
         if file.read_text(encoding="utf-8") != before:
@@ -271,8 +271,8 @@ def roll_back_app(session: Session, name: str, to: int | None, *, detach: bool, 
         answer = {**answer, "message": wait_for_deployment(session, started, timeout_s)}
     elif not detach:
         from hivemind.watching.app_progress import wait_for_replicas
-        from hivemind.watching.rollout_progress import wait_for_undo
+        from hivemind.watching.rollout_progress import wait_for_rollback
 
-        wait_for_undo(session, answer["id"], timeout_s)
+        wait_for_rollback(session, answer["id"], timeout_s)
         wait_for_replicas(session, name, timeout_s)
     show_result(session.output, answer, f"{name} is {'being ' if detach else ''}rolled back.")

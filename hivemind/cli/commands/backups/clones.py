@@ -104,7 +104,7 @@ def verify(session: Session, stacks: Sequence[str], point: str | None, detach: b
 
 async def _wait(client: Client, stacks: Sequence[str]) -> list[dict[str, Any]]:
     from hivemind.terminal.progress import show_bar
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     results: list[dict[str, Any]] = []
 
@@ -118,5 +118,5 @@ async def _wait(client: Client, stacks: Sequence[str]) -> list[dict[str, Any]]:
         return True
 
     with show_bar("Testing restores") as bar:
-        await look_until(look)
+        await poll_until(look)
     return results

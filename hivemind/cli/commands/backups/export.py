@@ -14,7 +14,7 @@ from hivemind.cli.commands.backups.options import S3_SCHEME, location_options, p
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.secret_files import list_passphrases
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import Exit, print_remark, warn
+from hivemind.terminal.remarks import ExitCode, print_remark, warn
 from hivemind.terminal.terminal_text import ByteOutput
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def export(
     Without --to, --list or --verify, it lists the recovery points.
     """
     from consensus.model.recovery_point import find_time_limit
-    from hivemind.cli.commands.admin.files import report_problems
+    from hivemind.cli.commands.admin.files import exit_on_file_errors
     from hivemind.interruptible import run_interruptible
     from hivemind.recovery.export import finding
     from hivemind.recovery.export.location import Passphrase
@@ -105,10 +105,10 @@ def export(
             warn(SALVAGED)
         return True
 
-    with report_problems():
+    with exit_on_file_errors():
         try:
             if not run_interruptible(work, Passphrase(passphrases or ())):
-                sys.exit(Exit.GENERAL)
+                sys.exit(ExitCode.GENERAL)
         except ExportError as error:
             raise click.ClickException(str(error)) from error
 

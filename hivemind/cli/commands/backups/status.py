@@ -28,8 +28,8 @@ _COLUMNS = {
     "LAST PASSED": "passed_at",
     "EXCLUDED": "excluded",
 }
-_MOST_STACKS = 10
-_MOST_NAMES = 10
+_MAX_LISTED_STACKS = 10
+_MAX_LISTED_NAMES = 10
 
 
 async def fetch_policy(client: AsyncRequests) -> dict[str, Any] | None:
@@ -149,11 +149,11 @@ def print_backup_summary(session: Session) -> None:
         )
     )
     if any(each["status"] != "unprotected" for each in stacks):
-        show("table", stacks[:_MOST_STACKS], _SUMMARY)
-    for remark in _describe_gaps(stacks[:_MOST_STACKS]):
+        show("table", stacks[:_MAX_LISTED_STACKS], _SUMMARY)
+    for remark in _describe_gaps(stacks[:_MAX_LISTED_STACKS]):
         print_remark(escape_controls(remark))
-    if stacks[_MOST_STACKS:]:
-        print_remark(f"and {len(stacks) - _MOST_STACKS} more stacks: `hivemind backup status`")
+    if stacks[_MAX_LISTED_STACKS:]:
+        print_remark(f"and {len(stacks) - _MAX_LISTED_STACKS} more stacks: `hivemind backup status`")
 
 
 def warn_of_unprotected_data(session: Session, stack: str) -> None:
@@ -181,8 +181,8 @@ def _add_uncovered(stack: Mapping[str, Any], *, lists_excluded: bool = True) -> 
 def describe_stack_gaps(stack: str, gaps: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     for reason in dict.fromkeys(each["reason"] for each in gaps):
         names = [each["name"] for each in gaps if each["reason"] == reason]
-        more = f" and {len(names) - _MOST_NAMES} more" if names[_MOST_NAMES:] else ""
-        yield f"{stack}: no backup of {', '.join(names[:_MOST_NAMES])}{more} ({reason})"
+        more = f" and {len(names) - _MAX_LISTED_NAMES} more" if names[_MAX_LISTED_NAMES:] else ""
+        yield f"{stack}: no backup of {', '.join(names[:_MAX_LISTED_NAMES])}{more} ({reason})"
 
 
 def _describe_gaps(stacks: Sequence[Mapping[str, Any]]) -> Iterator[str]:

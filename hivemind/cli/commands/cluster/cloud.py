@@ -10,7 +10,7 @@ import click
 from hivemind.cli.commands.volumes.losses import accept_yes
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.rows import Row, list_options
-from hivemind.cli.templates.verbs import SEVERAL, add_request, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request, run_for_each
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
@@ -155,7 +155,7 @@ add_request(cloud, "stop", "POST", "/cloud/instances/{name}/stop", "Stop a machi
 
 
 @cloud.command()
-@click.argument("names", **SEVERAL)
+@click.argument("names", **MULTIPLE_NAMES)
 @click.option("--force", is_flag=True, help="Do not drain the node first.")
 @accept_yes
 @pass_session

@@ -46,10 +46,10 @@ def token(session: Session, once: bool, ttl: str | None, command: bool) -> None:
             text = session.ask(lambda client: client.get("/cluster/token"))["token"]
         click.echo(_install_command(session, text) if command else text)
         if not command:
-            _explain(session, text)
+            _print_install_hint(session, text)
 
 
-def _explain(session: Session, text: str) -> None:
+def _print_install_hint(session: Session, text: str) -> None:
     """Print the install command for the token, but only if the output is a terminal."""
     if sys.stdout.isatty():
         command = _install_command(session, text)
@@ -90,7 +90,7 @@ def create(session: Session, ttl: str | None, uses: int | None, description: str
     answer = session.ask(lambda client: client.post("/cluster/join-tokens", body))
     if session.output == "table":
         click.echo(answer["token"])
-        _explain(session, answer["token"])
+        _print_install_hint(session, answer["token"])
     else:
         show(session.output, answer)
 

@@ -13,7 +13,7 @@ from hivemind.cli.commands.cluster.node_reboot import reboot
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.rows import Row
-from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, add_request, run_for_each
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
@@ -39,7 +39,7 @@ _GIBIBYTE = 1 << 30
 EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 
 
-def _add_room(row: Row) -> Row:
+def _add_capacity_columns(row: Row) -> Row:
     """Add table columns with the node's free and total CPU and memory."""
     has = row["resources"]
     free, total = (has[name] / _GIBIBYTE for name in ("memory_available", "memory_total"))
@@ -61,7 +61,7 @@ def node() -> None:
 
 node.add_command(add)
 node.add_command(reboot)
-add_list(node, "/nodes", "nodes", _COLUMNS, "List nodes.", row=lambda row: _add_room(row))
+add_list(node, "/nodes", "nodes", _COLUMNS, "List nodes.", row=lambda row: _add_capacity_columns(row))
 add_request(
     node,
     "info",
@@ -73,7 +73,7 @@ add_request(node, "health", "GET", "/health/node/{node_id}", "Show a node's curr
 
 
 @node.command()
-@click.argument("node_id", **SEVERAL)
+@click.argument("node_id", **MULTIPLE_NAMES)
 @click.option("--drain/--no-drain", default=False, help="Also move its containers to other nodes.")
 @click.option("--wait", is_flag=True, help="With --drain: wait until no container is left, and report blockers.")
 @click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait.")
@@ -84,7 +84,7 @@ def maintenance(session: Session, node_id: Sequence[str], drain: bool, wait: boo
 
 
 @node.command()
-@click.argument("node_id", **SEVERAL)
+@click.argument("node_id", **MULTIPLE_NAMES)
 @click.option("--wait", is_flag=True, help="Wait until the apps serve on other nodes, and report blockers.")
 @click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait.")
 @pass_session
@@ -107,9 +107,9 @@ def _put_into_maintenance(
 
     async def work(client: AsyncRequests, node_id: str) -> Any:
         if wait:
-            from hivemind.cli.waits.drain_progress import count_moving
+            from hivemind.cli.waits.drain_progress import count_replicas_before_drain
 
-            moved[node_id] = await count_moving(client, node_id)
+            moved[node_id] = await count_replicas_before_drain(client, node_id)
         answer = await client.post(f"/nodes/{path_part(node_id)}/maintenance", {"enable": True, "drain": drain})
         changed.append(node_id)
         if drain and not wait:
@@ -139,7 +139,7 @@ async def _warn_of_pinned(client: AsyncRequests, node_id: str) -> None:
 
 
 @node.command()
-@click.argument("node_id", **SEVERAL)
+@click.argument("node_id", **MULTIPLE_NAMES)
 @pass_session
 def activate(session: Session, node_id: Sequence[str]) -> None:
     """Take nodes out of maintenance."""
@@ -194,7 +194,7 @@ def _change_labels(session: Session, node_id: str, body: dict[str, Any]) -> None
 
 
 @node.command("rm")
-@click.argument("node_id", **SEVERAL)
+@click.argument("node_id", **MULTIPLE_NAMES)
 @click.option("--force", "-f", is_flag=True, help="Remove nodes even if they have containers, which are rescheduled.")
 @click.option(
     "--rotate-keys",
@@ -225,7 +225,7 @@ def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool)
 @pass_session
 def survival(session: Session, node_id: str) -> None:
     """Show what stops if NODE fails, and how to prevent it."""
-    from hivemind.terminal.survival import print_survival
+    from hivemind.terminal.survival import print_failure_impact
 
     answer = session.ask(lambda client: client.get(f"/nodes/{path_part(node_id)}/survival"))
-    print_survival(session.output, answer, is_qualified=True)
+    print_failure_impact(session.output, answer, is_qualified=True)

@@ -64,7 +64,7 @@ def add(session: Session, destination: str, port: int | None, identity: str | No
 
 async def _wait_for_join(client: Client, token_id: str) -> str:
     """Wait for a node to join with the token, and return its name."""
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     nodes: list[str] = []
 
@@ -73,7 +73,7 @@ async def _wait_for_join(client: Client, token_id: str) -> str:
         nodes.extend(node for token in tokens if token["id"] == token_id for node in token["used_by"])
         return bool(nodes)
 
-    await look_until(look, _JOINS_WITHIN_S)
+    await poll_until(look, _JOINS_WITHIN_S)
     if not nodes:
         raise click.ClickException(
             "Hivemind is installed there, but has not joined: see `journalctl -u hivemind` on that machine"

@@ -11,7 +11,7 @@ import click
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import Exit, print_remark
+from hivemind.terminal.remarks import ExitCode, print_remark
 
 _PATH = "/cluster/reboot"
 
@@ -79,7 +79,7 @@ def _show_plan(session: Session, plan: Any, *, accept_gap: bool) -> None:
     else:
         show(session.output, plan)
     if plan["problems"] or (plan["gaps"] and not accept_gap):
-        sys.exit(Exit.CONFLICT)
+        sys.exit(ExitCode.CONFLICT)
 
 
 def _cancel(session: Session) -> None:

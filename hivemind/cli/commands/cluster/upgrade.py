@@ -10,7 +10,7 @@ import click
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client import ApiError
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import Exit, warn
+from hivemind.terminal.remarks import ExitCode, warn
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -78,7 +78,7 @@ def upgrade(
             found = _follow(session, session.ask(lambda client: _start(client, found["source"])))
     _report(session, found, has_heading=not follows)
     if found["status"] not in ("running", "completed") and not (cancel and found["status"] == "cancelled"):
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
 
 
 async def _start(client: AsyncRequests, source: str | None, *, dry_run: bool = False) -> dict[str, Any]:
@@ -115,12 +115,12 @@ def _follow(session: Session, running: dict[str, Any]) -> dict[str, Any]:
         raise
 
 
-def _name_program(item: dict[str, Any]) -> str:
+def _describe_version(item: dict[str, Any]) -> str:
     return f"{item['version']} ({item['digest'][:12]})" if item["digest"] else str(item["version"])
 
 
 def _print_heading(upgrade: dict[str, Any], *, err: bool = False) -> None:
-    click.echo(f"Upgrade to {_name_program(upgrade)} from node {upgrade['source']}", err=err)
+    click.echo(f"Upgrade to {_describe_version(upgrade)} from node {upgrade['source']}", err=err)
     if upgrade["backup"]:
         click.echo(f"Backup of the state: {upgrade['backup']} on {upgrade['source']}", err=err)
     for text in upgrade["warnings"]:
@@ -133,7 +133,7 @@ def _report(session: Session, upgrade: dict[str, Any], *, has_heading: bool = Tr
         return
     if has_heading:
         _print_heading(upgrade)
-    show("table", [{**node, "program": _name_program(node)} for node in upgrade["nodes"]], _COLUMNS)
+    show("table", [{**node, "program": _describe_version(node)} for node in upgrade["nodes"]], _COLUMNS)
     for node in upgrade["nodes"]:
         if node["message"]:
             click.echo(f"\n{node['node_id']}: {node['message']}")

@@ -159,7 +159,7 @@ def import_env(session: Session, file: Path, prefix: str, expand: bool | None) -
     The variable DB_PASSWORD becomes the secret `db_password`. Variables without a value are skipped.
     """
     variables = read_env_variables(file, expand=expand)
-    names = _names(variables, prefix)
+    names = _map_secret_names(variables, prefix)
 
     async def store(client: AsyncRequests) -> list[dict[str, Any]]:
         return [await _store(client, name, variable, variables[variable]) for name, variable in names.items()]
@@ -171,7 +171,7 @@ def import_env(session: Session, file: Path, prefix: str, expand: bool | None) -
         click.echo(format_yaml({"secrets": [{"name": row["name"], "env": row["variable"]} for row in rows]}), nl=False)
 
 
-def _names(variables: dict[str, str], prefix: str) -> dict[str, str]:
+def _map_secret_names(variables: dict[str, str], prefix: str) -> dict[str, str]:
     """Map the name of each secret to create to its variable.
 
     Raises click.UsageError for invalid or duplicate names, before anything is stored.

@@ -10,9 +10,9 @@ import click
 from hivemind.cli.connection.completed_names import make_completer
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.lazy_commands import LazyCommands
-from hivemind.cli.templates.logs import LogSource, choose_container, log_options, print_all_logs
+from hivemind.cli.templates.logs import LogSource, container_option, log_options, print_all_logs
 from hivemind.cli.templates.rows import Row, list_options
-from hivemind.cli.templates.verbs import SEVERAL, add_request
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
@@ -97,7 +97,7 @@ add_request(container, "info", "GET", "/containers/{container_id}", "Show a cont
 
 
 @container.command()
-@click.argument("container_id", **SEVERAL)
+@click.argument("container_id", **MULTIPLE_NAMES)
 @log_options
 def logs(session: Session, container_id: Sequence[str], **options: Any) -> None:
     """Show container logs. With several containers, each line is prefixed with the name."""
@@ -106,7 +106,7 @@ def logs(session: Session, container_id: Sequence[str], **options: Any) -> None:
 
 @container.command()
 @click.argument("container_id")
-@choose_container
+@container_option
 @pass_session
 def stats(session: Session, container_id: str, container: str | None) -> None:
     """Show a container's resource usage, in percent of one core and in bytes."""
@@ -116,7 +116,7 @@ def stats(session: Session, container_id: str, container: str | None) -> None:
 
 @container.command()
 @click.argument("container_id")
-@choose_container
+@container_option
 @pass_session
 def health(session: Session, container_id: str, container: str | None) -> None:
     """Show a container's latest health check results."""

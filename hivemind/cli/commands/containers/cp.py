@@ -22,11 +22,11 @@ if TYPE_CHECKING:
 _IN_CONTAINER = re.compile(r"(?P<container>[\w][\w./-]*):(?P<path>.*)", re.DOTALL)
 _NO_FILE = "no such file or directory"
 """The text in the API's 404 error when the container exists but the file does not."""
-_LINKS = 40
+_MAX_SYMLINKS = 40
 """The maximum number of symbolic links to follow, as in Linux."""
 
 
-class _Remote(NamedTuple):
+class _ContainerPath(NamedTuple):
     """A path in a container. `path` is absolute, and keeps any trailing slash or ``/.`` that the user typed."""
 
     container: str
@@ -67,14 +67,14 @@ def cp(
     hivemind cp web-1:/data - | tar -t
     """
     options = _Options(follow_link, archive, container)
-    start, end = _parse_place(source), _parse_place(target)
+    start, end = _parse_path_argument(source), _parse_path_argument(target)
 
     async def work(client: Client) -> None:
-        if isinstance(start, _Remote) and isinstance(end, _Remote):
+        if isinstance(start, _ContainerPath) and isinstance(end, _ContainerPath):
             await _copy_between(client, start, end, options)
-        elif isinstance(start, _Remote):
+        elif isinstance(start, _ContainerPath):
             await _copy_out(client, start, str(end), options)
-        elif isinstance(end, _Remote):
+        elif isinstance(end, _ContainerPath):
             await _copy_in(client, str(start), end, options)
         else:
             raise click.UsageError("expected a container's path, such as web-1:/data, as SOURCE or TARGET")
@@ -87,15 +87,15 @@ def cp(
         click.echo(f"Copied {source} to {target}", err=True)
 
 
-def _parse_place(text: str) -> _Remote | str:
-    """Parse SOURCE or TARGET into a `_Remote` container path, or a local path with forward slashes.
+def _parse_path_argument(text: str) -> _ContainerPath | str:
+    """Parse SOURCE or TARGET into a `_ContainerPath` container path, or a local path with forward slashes.
 
     As with `docker cp`, a local path that contains a colon must start with ``/``, ``./`` or a Windows drive letter.
     """
     match = _IN_CONTAINER.fullmatch(text)
     if match is None or text.startswith(("/", ".")) or os.path.splitdrive(text)[0]:
         return text.replace(os.sep, "/")
-    return _Remote(match["container"], posixpath.join("/", match["path"]))
+    return _ContainerPath(match["container"], posixpath.join("/", match["path"]))
 
 
 def _describe_error(error: Exception) -> str:
@@ -106,7 +106,7 @@ def _describe_error(error: Exception) -> str:
 
 @asynccontextmanager
 async def _open_archive(
-    client: Client, place: _Remote, options: _Options
+    client: Client, place: _ContainerPath, options: _Options
 ) -> AsyncIterator[tuple[Any, tarfile.TarInfo]]:
     """Open a streaming tar archive of a container's file or directory. Yield the archive and its first member.
 
@@ -118,7 +118,7 @@ async def _open_archive(
 
     path = place.path.removesuffix("/.").rstrip("/") or "/"
     if options.follow:
-        path = (await _follow_links(client, _Remote(place.container, path), options))[0]
+        path = (await _follow_links(client, _ContainerPath(place.container, path), options))[0]
     async with client.read_files(place.container, path, container=options.container) as pieces:
         reader = cast(Any, ThreadReader(aiter(pieces), gathers=True))
 
@@ -132,7 +132,7 @@ async def _open_archive(
         yield archive, root
 
 
-async def _follow_links(client: Client, place: _Remote, options: _Options) -> tuple[str, tarfile.TarInfo | None]:
+async def _follow_links(client: Client, place: _ContainerPath, options: _Options) -> tuple[str, tarfile.TarInfo | None]:
     """Resolve symbolic links in a container path. Return the final path and its tar entry.
 
     The entry is None if nothing exists there. Raises ApiError.
@@ -141,9 +141,9 @@ async def _follow_links(client: Client, place: _Remote, options: _Options) -> tu
 
     path = place.path.removesuffix("/.").rstrip("/") or "/"
     plain = _Options(False, False, options.container)
-    for _ in range(_LINKS):
+    for _ in range(_MAX_SYMLINKS):
         try:
-            async with _open_archive(client, _Remote(place.container, path), plain) as (_, root):
+            async with _open_archive(client, _ContainerPath(place.container, path), plain) as (_, root):
                 entry: tarfile.TarInfo = root
         except ApiError as error:
             if error.status != 404 or _NO_FILE not in str(error):
@@ -155,7 +155,7 @@ async def _follow_links(client: Client, place: _Remote, options: _Options) -> tu
     raise click.ClickException(f"{place.container}:{place.path}: too many levels of symbolic links")
 
 
-async def _copy_out(client: Client, source: _Remote, target: str, options: _Options) -> None:
+async def _copy_out(client: Client, source: _ContainerPath, target: str, options: _Options) -> None:
     import trio
 
     from hivemind.cli.commands.containers import tar_stream
@@ -196,11 +196,11 @@ def _check_new(target: str, exists: bool, is_directory: bool) -> None:
         raise click.ClickException(f"{target}: no such directory")
 
 
-async def _copy_in(client: Client, source: str, target: _Remote, options: _Options) -> None:
+async def _copy_in(client: Client, source: str, target: _ContainerPath, options: _Options) -> None:
     from hivemind.cli.commands.containers import tar_stream
 
     if source == "-":
-        pieces = iter(lambda: sys.stdin.buffer.read(tar_stream.PIECE_BYTES), b"")
+        pieces = iter(lambda: sys.stdin.buffer.read(tar_stream.CHUNK_BYTES), b"")
         folder, _ = await _follow_links(client, target, options)
         await _upload(client, target.container, folder, pieces, options)
         return
@@ -213,10 +213,10 @@ async def _copy_in(client: Client, source: str, target: _Remote, options: _Optio
 
 async def _upload(client: Client, container: str, folder: str, pieces: Iterator[bytes], options: _Options) -> None:
     from hivemind.cli.commands.containers import tar_stream
-    from runtime.volumes.thread_streams import join_pieces, produce_in_thread
+    from runtime.volumes.thread_streams import produce_in_thread, rechunk
 
     def produce(write: Callable[[bytes], None]) -> None:
-        for piece in join_pieces(pieces, tar_stream.PIECE_BYTES):
+        for piece in rechunk(pieces, tar_stream.CHUNK_BYTES):
             write(piece)
 
     async with produce_in_thread(produce) as joined:
@@ -240,7 +240,7 @@ def _choose_name(path: str, absolute: str) -> str:
     return "." if path.endswith("/.") else posixpath.basename(absolute.rstrip("/")) or "."
 
 
-async def _copy_between(client: Client, source: _Remote, target: _Remote, options: _Options) -> None:
+async def _copy_between(client: Client, source: _ContainerPath, target: _ContainerPath, options: _Options) -> None:
     from hivemind.cli.commands.containers import tar_stream
 
     async with _open_archive(client, source, options) as (archive, root):
@@ -252,7 +252,7 @@ async def _copy_between(client: Client, source: _Remote, target: _Remote, option
 
 
 async def _resolve_remote_target(
-    client: Client, name: str, target: _Remote, is_directory: bool, options: _Options
+    client: Client, name: str, target: _ContainerPath, is_directory: bool, options: _Options
 ) -> tuple[str, str]:
     """Return the container directory to write to, and the name that the copy gets in it.
 

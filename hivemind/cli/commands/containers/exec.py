@@ -9,7 +9,7 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.specs.env_options import apply_env_flags
-from hivemind.cli.templates.logs import choose_container
+from hivemind.cli.templates.logs import container_option
 
 
 class _Exec(click.Command):
@@ -46,7 +46,7 @@ class _Exec(click.Command):
     help="Set an environment variable; without VALUE, copy it from this shell (repeatable).",
 )
 @click.option("--detach", "-d", is_flag=True, hidden=True)
-@choose_container
+@container_option
 @click.argument("container_id")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
 @pass_session

@@ -13,10 +13,10 @@ import trio
 from hivemind.cli.connection.session import Session
 from hivemind.client import ServerUnreachable
 from hivemind.client.exec import Ended, ExecSession, TerminalSize, open_exec
-from hivemind.interruptible import list_ending_signals, run_interruptible
+from hivemind.interruptible import list_termination_signals, run_interruptible
 from hivemind.terminal.raw_streams import open_streams, read_input, watch_size
 
-KILLED = 128
+SIGNAL_EXIT_BASE = 128
 """The base of the exit code after a signal. As in shells, the code is this plus the signal's number."""
 
 
@@ -61,7 +61,7 @@ async def _run(
 
         async def watch() -> None:
             nonlocal code
-            code = KILLED + await _wait_for_signal()
+            code = SIGNAL_EXIT_BASE + await _wait_for_signal()
             nursery.cancel_scope.cancel()
 
         nursery.start_soon(watch)
@@ -83,7 +83,7 @@ def _get_size() -> TerminalSize:
 
 async def _wait_for_signal() -> int:
     """Wait for Ctrl-C or a termination signal, and return the signal's number."""
-    with trio.open_signal_receiver(signal.SIGINT, *list_ending_signals()) as signals:
+    with trio.open_signal_receiver(signal.SIGINT, *list_termination_signals()) as signals:
         return await anext(signals)
 
 

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
     from hivemind.client import Client
 
-_PIECE_BYTES = 64 * 1024
-_HIGHEST = 65535
+_CHUNK_BYTES = 64 * 1024
+_MAX_PORT = 65535
 
 
 class _Port(NamedTuple):
@@ -67,7 +67,7 @@ def _parse_port(text: str) -> _Port:
         port = _Port(int((local or "0") if colon else remote), int(remote))
     except ValueError:
         port = _Port(-1, -1)
-    if not (0 <= port.local <= _HIGHEST and 0 < port.remote <= _HIGHEST):
+    if not (0 <= port.local <= _MAX_PORT and 0 < port.remote <= _MAX_PORT):
         raise click.UsageError(f"expected [LOCAL:]PORT, such as 8080:80, got {text!r}")
     return port
 
@@ -109,7 +109,7 @@ async def _forward_connection(session: Session, name: str, port: int, local: tri
         async with opened as remote, trio.open_nursery() as nursery:
 
             async def send() -> None:
-                while data := await local.receive_some(_PIECE_BYTES):
+                while data := await local.receive_some(_CHUNK_BYTES):
                     await remote.send(bytes(data))
                 await remote.send_eof()
 

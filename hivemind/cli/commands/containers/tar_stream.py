@@ -19,7 +19,7 @@ from typing import IO, Any
 from runtime.folders import list_folder
 from runtime.portable_files import translate_mode
 
-PIECE_BYTES = 256 * 1024
+CHUNK_BYTES = 256 * 1024
 _END = b"\0" * (2 * tarfile.BLOCKSIZE)
 
 
@@ -79,7 +79,7 @@ def _encode_header(member: tarfile.TarInfo) -> bytes:
 def _read_body(file: IO[bytes], size: int, name: str) -> Iterator[bytes]:
     left = size
     while left:
-        if not (data := file.read(min(PIECE_BYTES, left))):
+        if not (data := file.read(min(CHUNK_BYTES, left))):
             raise OSError(f"{name} was truncated while it was read")
         left -= len(data)
         yield data
@@ -119,13 +119,14 @@ def unpack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str, target: P
     Raises Unsafe before writing anything outside `target`/`name`. Also raises OSError and tarfile.TarError.
     """
     top = os.path.realpath(target)
-    # Equivalent to the "fully_trusted" filter, which Debian 12's Python does not have. `_check` validates the members.
+    # Equivalent to the "fully_trusted" filter, which Debian 12's Python does not have. `_check_member` validates the
+    # members.
     archive.extraction_filter = lambda member, _: member
     directories = []
     for member in rename_root(archive, root, name):
         if member.name == ".":
             continue
-        _check(member, top)
+        _check_member(member, top)
         if sys.platform != "win32" and not owners:
             member = _replace_fields(member, uid=os.getuid(), gid=os.getgid(), uname="", gname="")
         if member.isdir():
@@ -162,7 +163,7 @@ def _replace_fields(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:
     return changed
 
 
-def _check(member: tarfile.TarInfo, top: str) -> None:
+def _check_member(member: tarfile.TarInfo, top: str) -> None:
     """Raise Unsafe if a member is a device or would be written outside `top`.
 
     A container may send a malicious archive, for example one that writes through a link that it sent earlier.

@@ -13,25 +13,25 @@ import click
 
 F = TypeVar("F", bound=Callable[..., Any])
 _TRUE, _FALSE = ("1", "t", "true"), ("0", "f", "false", "none")
-_CHECKED = "nodes verify servers with their system's CA certificates"
-_SIGNED = "signatures of charts are not checked"
-_CLUSTER = "choose the cluster with --server or `hivemind context use`"
-_USELESS = (
+_TLS_REASON = "nodes verify servers with their system's CA certificates"
+_SIGNATURE_REASON = "signatures of charts are not checked"
+_CLUSTER_REASON = "choose the cluster with --server or `hivemind context use`"
+_IGNORED_SWITCHES = (
     "cleanup-on-fail", "create-namespace", "debug", "dependency-update", "disable-openapi-validation", "force",
     "force-conflicts", "force-replace", "hide-secret", "pass-credentials", "recreate-pods", "server-side", "skip-crds",
     "skip-refresh", "validate", "wait-for-jobs", "force-update", "no-update", "allow-deprecated-repos", "show-desc",
     "show-resources", "purge",
 )  # fmt: skip
-_USELESS_VALUES = ("history-max", "cascade", "burst-limit", "qps", "color", "max-col-width")
+_IGNORED_OPTIONS = ("history-max", "cascade", "burst-limit", "qps", "color", "max-col-width")
 _REFUSED: Mapping[str, str] = {
-    "ca-file": _CHECKED,
-    "cert-file": _CHECKED,
-    "key-file": _CHECKED,
-    "keyring": _SIGNED,
-    "kube-apiserver": _CLUSTER,
-    "kube-context": _CLUSTER,
+    "ca-file": _TLS_REASON,
+    "cert-file": _TLS_REASON,
+    "key-file": _TLS_REASON,
+    "keyring": _SIGNATURE_REASON,
+    "kube-apiserver": _CLUSTER_REASON,
+    "kube-context": _CLUSTER_REASON,
     "kube-token": "use --token",
-    "kubeconfig": _CLUSTER,
+    "kubeconfig": _CLUSTER_REASON,
     "labels": "releases have no labels",
     "name-template": "give the name, or use --generate-name",
     "post-renderer": "pipe `hivemind helm template` through it to `hivemind apply -f -`",
@@ -42,18 +42,18 @@ _REFUSED: Mapping[str, str] = {
 _REFUSED_SWITCHES: Mapping[str, str] = {
     "enable-dns": "charts are rendered without a network",
     "include-crds": "custom resources are not supported",
-    "insecure-skip-tls-verify": _CHECKED,
+    "insecure-skip-tls-verify": _TLS_REASON,
     "keep-history": "a release is deleted with its revisions; save its values with `hivemind helm get values`",
     "plain-http": "only registries on the node itself are accessed without TLS",
-    "prov": _SIGNED,
+    "prov": _SIGNATURE_REASON,
     "render-subchart-notes": "notes of subcharts are not shown",
     "replace": "uninstalled releases keep no name",
     "take-ownership": "delete the app that has the name, or choose another one",
-    "verify": _SIGNED,
+    "verify": _SIGNATURE_REASON,
 }
 
 
-class GoFlags(click.Command):
+class GoFlagsCommand(click.Command):
     """A command whose boolean flags accept Go-style values, such as ``--wait=true`` or ``--dry-run=server``."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -89,8 +89,8 @@ def add_helm_flags(command: F) -> F:
         return check
 
     hidden: dict[str, dict[str, Any]] = {
-        **{name: {"is_flag": True} for name in _USELESS},
-        **{name: {} for name in _USELESS_VALUES},
+        **{name: {"is_flag": True} for name in _IGNORED_SWITCHES},
+        **{name: {} for name in _IGNORED_OPTIONS},
         **{name: {"callback": refuse(reason)} for name, reason in _REFUSED.items()},
         **{name: {"callback": refuse(reason), "is_flag": True} for name, reason in _REFUSED_SWITCHES.items()},
     }
@@ -112,7 +112,7 @@ _ALIASES = {
     "rm": "remove",
     "up": "update",
 }
-_ELSEWHERE = {
+_ALTERNATIVES = {
     "completion": "`hivemind completion`",
     "create": "Helm itself; a chart is a folder with Chart.yaml, values.yaml and templates/",
     "env": "`hivemind context ls`",
@@ -133,6 +133,6 @@ class HelmCommands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        if args[0] in _ELSEWHERE and self.get_command(ctx, args[0]) is None and not ctx.resilient_parsing:
-            raise click.UsageError(f"There is no `hivemind helm {args[0]}`. Use {_ELSEWHERE[args[0]]}.", ctx)
+        if args[0] in _ALTERNATIVES and self.get_command(ctx, args[0]) is None and not ctx.resilient_parsing:
+            raise click.UsageError(f"There is no `hivemind helm {args[0]}`. Use {_ALTERNATIVES[args[0]]}.", ctx)
         return super().resolve_command(ctx, args)

@@ -14,7 +14,7 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.helm import repositories as helm_charts
-from hivemind.cli.commands.helm.flags import GoFlags, HelmCommands, add_helm_flags
+from hivemind.cli.commands.helm.flags import GoFlagsCommand, HelmCommands, add_helm_flags
 from hivemind.cli.commands.helm.sources import add_source_options, add_values_options, collect_values
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
@@ -31,7 +31,7 @@ from hivemind.deploying.charts import (
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.sops import Keyring
 from hivemind.terminal.printing import format_yaml, show
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from hivemind.watching.changes import show_changes, wait_for_changes
 from hivemind.watching.events import print_event
 from hivemind.watching.release_progress import follow
@@ -98,7 +98,7 @@ def _add_change_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
-@helm.command(cls=GoFlags)
+@helm.command(cls=GoFlagsCommand)
 @click.argument("names", metavar="[NAME] CHART", nargs=-1, required=True)
 @click.option("--generate-name", "-g", is_flag=True, help="Generate the release name.")
 @_add_change_options
@@ -119,7 +119,7 @@ def _install(session: Session, name: str, chart: str, options: dict[str, Any]) -
     _finish(session, send(session, "POST", "/helm/releases", body, report=print_event), options)
 
 
-@helm.command(cls=GoFlags)
+@helm.command(cls=GoFlagsCommand)
 @click.argument("name")
 @click.argument("chart")
 @click.option("--install", "-i", "or_install", is_flag=True, help="Install the chart if the release does not exist.")
@@ -212,7 +212,7 @@ def ls(session: Session, chosen: str | None, pattern: str) -> Sequence[Row]:
     return [row for row in rows if (chosen is None or row["status"].startswith(chosen)) and matches(row["name"])]
 
 
-@helm.command(cls=GoFlags)
+@helm.command(cls=GoFlagsCommand)
 @click.argument("name")
 @click.argument("revision", type=int, required=False)
 @_no_hooks
@@ -229,7 +229,7 @@ def rollback(session: Session, name: str, revision: int | None, **options: Any) 
     _finish(session, answer, options)
 
 
-@helm.command(cls=GoFlags)
+@helm.command(cls=GoFlagsCommand)
 @click.argument("names", metavar="NAME", nargs=-1, required=True)
 @_no_hooks
 @_timeout
@@ -265,11 +265,13 @@ def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **
             follow(session, name)
             answer["message"] = "Release uninstalled successfully"
             if not options["no_hooks"]:
-                _note_failures(session, [hook["name"].lower() for hook in hooks if "post-delete" in hook["events"]])
+                _exit_if_hook_failed(
+                    session, [hook["name"].lower() for hook in hooks if "post-delete" in hook["events"]]
+                )
         show(session.output, answer)
 
 
-def _note_failures(session: Session, jobs: Sequence[str]) -> None:
+def _exit_if_hook_failed(session: Session, jobs: Sequence[str]) -> None:
     """Exit 1 if a post-delete hook has failed. The jobs of failed hooks are the only ones that remain."""
     for row in fetch_all_rows(session, "/jobs", "jobs") if jobs else ():
         if row["name"] in jobs and row["namespace"] == (session.namespace or "default"):
@@ -277,10 +279,10 @@ def _note_failures(session: Session, jobs: Sequence[str]) -> None:
             click.echo(
                 f"hivemind: hook {row['name']!r} failed; see `hivemind job logs {row['name']}{option}`", err=True
             )
-            sys.exit(Exit.GENERAL)
+            sys.exit(ExitCode.GENERAL)
 
 
-@helm.command(cls=GoFlags)
+@helm.command(cls=GoFlagsCommand)
 @click.argument("name")
 @click.option("--logs", is_flag=True, help="Print the test logs.")
 @click.option(
@@ -306,7 +308,7 @@ def test(session: Session, name: str, logs: bool, filters: Sequence[str], timeou
             print_logs(own, "jobs", hook["name"].lower(), "runs", hook["run_id"], follow=False)
     if release["message"]:
         click.echo(f"hivemind: {release['message']}", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
 
 
 def _choose_tests(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
@@ -322,7 +324,7 @@ def _choose_tests(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
     return [name for name in tests if name not in unwanted and (not wanted or name in wanted)]
 
 
-@helm.command(cls=GoFlags)
+@helm.command(cls=GoFlagsCommand)
 @click.argument("names", metavar="[NAME] CHART", nargs=-1, required=True)
 @click.option(
     "--show-only", "-s", "only", multiple=True, metavar="TEMPLATE", help="Print only the objects from this template."
@@ -356,13 +358,13 @@ def template(
             f"--show-only: {', '.join(unknown)} made no object; there are: {', '.join(sorted(known))}"
         )
     for source, document in pairs:
-        events = _format_events(document)
+        events = _get_hook_events(document)
         left_out = (no_hooks and events) or (skip_tests and "test" in events)
         if not left_out and (not only or source.partition("/")[2] in only):
             click.echo(f"---\n# Source: {source}\n{format_yaml(document)}", nl=False)
 
 
-def _format_events(document: dict[str, Any]) -> str:
+def _get_hook_events(document: dict[str, Any]) -> str:
     """Return the Helm hook events of a Kubernetes object, or "" if it is not a hook."""
     return str(((document.get("metadata") or {}).get("annotations") or {}).get("helm.sh/hook") or "")
 
@@ -387,7 +389,7 @@ def diff(session: Session, name: str, chart: str, **options: Any) -> None:
     click.echo("\n".join(difflib.unified_diff(before, after, "release", "chart", lineterm="")))
 
 
-@helm.command(cls=GoFlags)
+@helm.command(cls=GoFlagsCommand)
 @click.argument("name")
 @click.option("--revision", type=int, help="Revision (default: the newest).")
 @add_helm_flags
@@ -404,7 +406,7 @@ def status(session: Session, name: str, revision: int | None) -> None:
             click.echo(f"\n{text}")
 
 
-@helm.command(cls=GoFlags)
+@helm.command(cls=GoFlagsCommand)
 @click.argument("name")
 @click.option(
     "--max", "most", type=click.IntRange(min=1), default=256, help="Maximum number of revisions, from the newest."
@@ -418,7 +420,7 @@ def history(session: Session, name: str, most: int) -> None:
     show(session.output, [{field: each[field] for field in _HISTORY.values()} for each in releases], _HISTORY)
 
 
-@helm.command(cls=GoFlags)
+@helm.command(cls=GoFlagsCommand)
 @click.argument("what", type=click.Choice(["all", "hooks", "manifest", "metadata", "notes", "values"]))
 @click.argument("name")
 @click.option("--revision", type=int, help="Revision (default: the newest).")
@@ -430,8 +432,8 @@ def get(session: Session, what: str, name: str, revision: int | None, computed: 
     if computed:
         raise click.UsageError("--all is not supported: `hivemind helm show values CHART` prints the chart's defaults")
     release = fetch_release(session, name, revision=revision)
-    manifest = _format_manifest(each for each in release["objects"] if not _format_events(each))
-    hooks = _format_manifest(each for each in release["objects"] if _format_events(each))
+    manifest = _format_manifest(each for each in release["objects"] if not _get_hook_events(each))
+    hooks = _format_manifest(each for each in release["objects"] if _get_hook_events(each))
     metadata = {name: value for name, value in release.items() if isinstance(value, str | int) and name != "notes"}
     if what in ("values", "metadata"):
         show(

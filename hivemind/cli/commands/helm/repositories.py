@@ -13,7 +13,7 @@ import click
 
 from api.formats.helm.charts.model import ChartError
 from consensus import durable
-from hivemind.cli.commands.helm.flags import GoFlags, HelmCommands, add_helm_flags
+from hivemind.cli.commands.helm.flags import GoFlagsCommand, HelmCommands, add_helm_flags
 from hivemind.cli.commands.helm.sources import add_source_options, add_values_options, collect_values
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import password_stdin_option, read_password
@@ -23,7 +23,7 @@ from hivemind.deploying.charts import make_source, pack_chart, send
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 
 if TYPE_CHECKING:
     from api.formats.helm.charts.chart import Chart
@@ -39,7 +39,7 @@ def repo() -> None:
 add_list(repo, "/helm/repositories", "repositories", {"NAME": "name", "URL": "url"}, "List repositories.")
 
 
-@repo.command(cls=GoFlags)
+@repo.command(cls=GoFlagsCommand)
 @click.argument("name")
 @click.argument("url")
 @click.option("--username", "-u")
@@ -75,7 +75,7 @@ def remove(session: Session, names: Sequence[str]) -> None:
         show(session.output, send(session, "DELETE", f"/helm/repositories/{path_part(name)}"))
 
 
-@repo.command(cls=GoFlags)
+@repo.command(cls=GoFlagsCommand)
 @click.argument("names", metavar="[NAME]", nargs=-1)
 @click.option("--timeout", hidden=True)
 @add_helm_flags
@@ -95,7 +95,7 @@ def update(session: Session, names: Sequence[str], timeout: str | None) -> None:
         if not found["warnings"]:
             click.echo(f"repository {name} is reachable")
     if failed:
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
 
 
 @click.group(cls=HelmCommands)
@@ -103,7 +103,7 @@ def search() -> None:
     """Search for charts."""
 
 
-@search.command("repo", cls=GoFlags)
+@search.command("repo", cls=GoFlagsCommand)
 @click.argument("keyword", default="")
 @click.option("--versions", "-l", "all_versions", is_flag=True, help="List all versions of each chart.")
 @click.option("--version", default="", help="Only versions that meet this constraint.")
@@ -128,7 +128,7 @@ def search_repositories(session: Session, keyword: str, regexp: bool, fail_on_no
     charts = [each for each in found["charts"] if pattern.search(f"{each['name']} {each['description']}")]
     show(session.output, charts, _FOUND)
     if fail_on_no_result and not charts:
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
 
 
 @search.command("hub")
@@ -156,7 +156,7 @@ def _open_chart(archive: bytes) -> Chart:
         raise click.UsageError(f"CHART: {error}") from None
 
 
-@click.command("show", cls=GoFlags)
+@click.command("show", cls=GoFlagsCommand)
 @click.argument("what", type=click.Choice(["all", "chart", "readme", "values", "crds"]))
 @click.argument("chart")
 @add_source_options
@@ -175,7 +175,7 @@ def show_chart(session: Session, what: str, chart: str, **options: Any) -> None:
     click.echo("\n---\n".join(texts[name].rstrip("\n") for name in chosen if texts[name]))
 
 
-@click.command(cls=GoFlags)
+@click.command(cls=GoFlagsCommand)
 @click.argument("charts", metavar="CHART", nargs=-1, required=True)
 @click.option("--untar", is_flag=True, help="Unpack the chart.")
 @click.option("--untardir", default=".", help="Directory for --untar, relative to --destination.")
@@ -232,7 +232,7 @@ def _unpack(archive: bytes, target: Path) -> None:
     click.echo(str(target))
 
 
-@click.command(cls=GoFlags)
+@click.command(cls=GoFlagsCommand)
 @click.argument("paths", metavar="[PATH]", nargs=-1)
 @click.option("--strict", is_flag=True, help="Also fail on warnings.")
 @click.option("--quiet", is_flag=True, hidden=True)
@@ -271,10 +271,10 @@ def lint(
         click.echo("\n".join([f"==> Linting {path}", *(f"[{level}] {text}" for level, text in problems)]))
     click.echo(f"\n{len(paths or (1,))} chart(s) linted, {failed} chart(s) failed")
     if failed:
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
 
 
-@click.command(cls=GoFlags)
+@click.command(cls=GoFlagsCommand)
 @click.argument("paths", metavar="PATH", nargs=-1, required=True)
 @click.option("--destination", "-d", default=".", help="Directory for the archive.")
 @add_helm_flags
@@ -311,7 +311,7 @@ def list_dependencies(path: str, output: str) -> None:
     show(output, rows, {"NAME": "name", "VERSION": "version", "REPOSITORY": "repository", "STATUS": "status"})
 
 
-@dependency.command("update", cls=GoFlags)
+@dependency.command("update", cls=GoFlagsCommand)
 @click.argument("path", metavar="[PATH]", default=".")
 @add_helm_flags
 @pass_session

@@ -16,7 +16,7 @@ from hivemind.deploying.charts import load_values
 from hivemind.deploying.input_files import read
 from hivemind.deploying.sops import Keyring
 
-_SETS: tuple[tuple[str, Kind, str], ...] = (
+_SET_FLAGS: tuple[tuple[str, Kind, str], ...] = (
     ("json", "json", "Set a JSON value: a='[1,2]'."),
     ("", "typed", "Set a value: a.b=1, list[0]=x."),
     ("string", "text", "Set a string value."),
@@ -48,7 +48,7 @@ def add_values_options(command: F) -> F:
             click.option(
                 f"--set-{end}" if end else "--set", f"sets_{kind}", multiple=True, metavar="KEY=VALUE", help=text
             )
-            for end, kind, text in _SETS
+            for end, kind, text in _SET_FLAGS
         ),
         click.option(
             "--skip-schema-validation", is_flag=True, help="Do not validate values against the chart's schema."
@@ -62,7 +62,7 @@ def collect_values(options: dict[str, Any], keyring: Keyring | None = None) -> d
     values: dict[str, Any] = {}
     for file in _split_files(options["files"]):
         values = overlay_values(values, load_values(file, keyring))
-    for end, kind, _ in _SETS:
+    for end, kind, _ in _SET_FLAGS:
         for text in options[f"sets_{kind}"]:
             try:
                 assign(values, text, kind, read=_read_content)

@@ -12,7 +12,7 @@ from hivemind.cli.commands.images.push import push
 from hivemind.cli.commands.images.scan import scan
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.rows import Row, list_options
-from hivemind.cli.templates.verbs import SEVERAL, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
 
@@ -99,7 +99,7 @@ def held(session: Session) -> Sequence[Row]:
 
 
 @image.command()
-@click.argument("image", **SEVERAL)
+@click.argument("image", **MULTIPLE_NAMES)
 @pass_session
 def rm(session: Session, image: Sequence[str]) -> None:
     """Untag images stored in the cluster.

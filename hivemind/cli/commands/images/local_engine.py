@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 DEFAULT_HOST = "unix:///var/run/docker.sock"
 _SCHEMES = {"unix": "unix", "tcp": "http", "http": "http", "https": "https"}
 _CONNECT_TIMEOUT_S = 5.0
-_ANSWER_TIMEOUT_S = 120.0
+_RESPONSE_TIMEOUT_S = 120.0
 _LAYER_ENDS = ("Pushed", "Layer already exists")
 
 
@@ -47,7 +47,7 @@ class LocalEngine:
         return str(self._inspect_image(name)["Id"])
 
     @contextmanager
-    def lend_name(self, name: str, image_id: str, *, lasting: str) -> Iterator[None]:
+    def temporary_tag(self, name: str, image_id: str, *, lasting: str) -> Iterator[None]:
         """Tag an image as `name` for the duration of the block.
 
         Engines delete an image when its last tag is removed. So an untagged image is permanently tagged as `lasting`,
@@ -116,7 +116,7 @@ class LocalEngine:
         self._request_json("POST", f"/images/{_quote_name(image_id)}/tag?{urlencode({'repo': repository, 'tag': tag})}")
 
     def _request_json(self, method: str, path: str) -> Any:
-        body = b"\n".join(self._request_lines(method, path, {}, timeout_s=_ANSWER_TIMEOUT_S))
+        body = b"\n".join(self._request_lines(method, path, {}, timeout_s=_RESPONSE_TIMEOUT_S))
         return json.loads(body) if body else None
 
     def _request_lines(
@@ -128,7 +128,7 @@ class LocalEngine:
             try:
                 status, _ = connection.send(method, path, headers, None if method == "GET" else b"", timeout_s)
                 if status >= 400:
-                    raise _make_refusal(status, b"".join(connection.pieces()))
+                    raise _make_error(status, b"".join(connection.pieces()))
                 rest = b""
                 for piece in connection.pieces():
                     *lines, rest = (rest + piece).split(b"\n")
@@ -147,7 +147,7 @@ def _quote_name(name: str) -> str:
     return quote(name, safe="/:@")
 
 
-def _make_refusal(status: int, body: bytes) -> EngineError:
+def _make_error(status: int, body: bytes) -> EngineError:
     try:
         message = str(json.loads(body)["message"]).strip()
     except (ValueError, KeyError, TypeError):

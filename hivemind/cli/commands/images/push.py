@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
     from runtime.engine.registry_login import RegistryLogin
 
-_ELSEWHERE = """
+_REMOTE_ENGINE_HINT = """
 The engine does not reach this command: it is on another machine, or in a virtual one. Run the command there, or use
 `docker push` with TLS (`hivemind help images`)."""
 _TIMEOUT_S = 5.0
@@ -65,7 +65,7 @@ def push(session: Session, image: str, name: str | None) -> None:
         digest = held
         print_remark(f"the cluster already has {tagged(image)}")
     except EngineError as error:
-        hint = _ELSEWHERE if isinstance(error, ImagePullFailed) and "connection refused" in str(error) else ""
+        hint = _REMOTE_ENGINE_HINT if isinstance(error, ImagePullFailed) and "connection refused" in str(error) else ""
         raise click.ClickException(f"{error}{hint}") from None
     show(session.output, {"image": tagged(name or image), "digest": digest})
 
@@ -82,13 +82,13 @@ def _find_held_digest(session: Session, image: str) -> str | None:
 def _push(session: Session, credentials: Credentials, image: str, name: str) -> str:
     """Push the local `image` to the cluster as `name`, and return its digest. Raises EngineError."""
     from hivemind.cli.commands.images.local_engine import LocalEngine
-    from runtime.registry.paths import name_at
+    from runtime.registry.paths import to_engine_name
 
     engine = LocalEngine()
     image_id = engine.fetch_image_id(image)
     with _open_registry(session, credentials) as login:
-        passing = name_at(login.place, session.namespace or DEFAULT, name)
-        with engine.lend_name(passing, image_id, lasting=tagged(name)):
+        passing = to_engine_name(login.place, session.namespace or DEFAULT, name)
+        with engine.temporary_tag(passing, image_id, lasting=tagged(name)):
             return engine.push(passing, login, partial(click.echo, err=True))
 
 

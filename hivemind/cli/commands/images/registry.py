@@ -42,11 +42,11 @@ def login(session: Session, host: str, username: str | None, password_stdin: boo
     \b
     hivemind registry login ghcr.io -u ann --password-stdin < token.txt
     """
-    from runtime.engine.registry_login import is_place, place_of, usual_username
+    from runtime.engine.registry_login import default_username, is_registry_prefix, normalize_registry_prefix
 
-    place = place_of(host)
-    username = username or usual_username(place)
-    if not is_place(place):
+    place = normalize_registry_prefix(host)
+    username = username or default_username(place)
+    if not is_registry_prefix(place):
         raise click.UsageError(f"HOST: expected a registry such as ghcr.io, got {host!r}")
     password = _get_password(from_stdin=password_stdin)
 
@@ -106,9 +106,9 @@ def ls(session: Session) -> list[Row]:
 @pass_session
 def logout(session: Session, host: str) -> None:
     """Delete the login for the registry HOST."""
-    from runtime.engine.registry_login import place_of
+    from runtime.engine.registry_login import normalize_registry_prefix
 
-    place = place_of(host)
+    place = normalize_registry_prefix(host)
 
     async def delete(client: AsyncRequests) -> Any:
         name = await _find_login(client, session, place)

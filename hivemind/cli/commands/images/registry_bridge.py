@@ -13,16 +13,18 @@ from anyio.from_thread import start_blocking_portal
 
 from hivemind.client.trust import trusted_by_clients_of
 from runtime.registry.http import serve_connection
-from runtime.registry.messages import Bytes, RegistryAnswer, RegistryRequest, refusal
+from runtime.registry.messages import Bytes, RegistryRequest, RegistryResponse, error_response
 
 if TYPE_CHECKING:
     from hivemind.client import Credentials
 
 _PORT = 4486
 """The preferred port. It is fixed because the engine remembers, by host and port, which layers a registry has."""
-_PIECE_BYTES = 512 * 1024
-_PASSED_ON = frozenset({"content-type", "content-range", "accept", "range"})
-_RETURNED = frozenset({"content-type", "location", "range", "docker-content-digest", "docker-upload-uuid"})
+_CHUNK_BYTES = 512 * 1024
+_FORWARDED_REQUEST_HEADERS = frozenset({"content-type", "content-range", "accept", "range"})
+_FORWARDED_RESPONSE_HEADERS = frozenset(
+    {"content-type", "location", "range", "docker-content-digest", "docker-upload-uuid"}
+)
 
 
 @contextmanager
@@ -62,25 +64,25 @@ async def _coalesce(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
     buffer = bytearray()
     async for piece in body:
         buffer += piece
-        if len(buffer) >= _PIECE_BYTES:
+        if len(buffer) >= _CHUNK_BYTES:
             yield bytes(buffer)
             buffer.clear()
     if buffer:
         yield bytes(buffer)
 
 
-async def _forward(cluster: httpx2.AsyncClient, request: RegistryRequest) -> RegistryAnswer:
+async def _forward(cluster: httpx2.AsyncClient, request: RegistryRequest) -> RegistryResponse:
     """Forward a request from the engine to the cluster, and return the response."""
-    headers = {name: value for name, value in request.headers.items() if name in _PASSED_ON}
+    headers = {name: value for name, value in request.headers.items() if name in _FORWARDED_REQUEST_HEADERS}
     content = _coalesce(request.body) if request.method in ("POST", "PUT", "PATCH") else None
     try:
         answer = await cluster.request(
             request.method, request.path, params=request.query, headers=headers, content=content
         )
     except httpx2.TransportError as error:
-        return refusal(404, "UNAVAILABLE", f"no response from {cluster.base_url}: {error}")
-    returned = {name: value for name, value in answer.headers.items() if name in _RETURNED}
+        return error_response(404, "UNAVAILABLE", f"no response from {cluster.base_url}: {error}")
+    returned = {name: value for name, value in answer.headers.items() if name in _FORWARDED_RESPONSE_HEADERS}
     length = answer.headers.get("content-length") if request.method == "HEAD" else str(len(answer.content))
     if length is not None and answer.status_code != 204:
         returned["content-length"] = length
-    return RegistryAnswer(status=answer.status_code, headers=returned, body=answer.content)
+    return RegistryResponse(status=answer.status_code, headers=returned, body=answer.content)

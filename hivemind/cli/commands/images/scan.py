@@ -8,7 +8,7 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 
 SEVERITIES = ("unknown", "low", "medium", "high", "critical")
 _COLUMNS = {
@@ -56,7 +56,7 @@ def scan(session: Session, image: str, severity: str | None, ignore_unfixed: boo
         show(session.output, {**answer, "vulnerabilities": shown})
     own_rule = severity is not None or ignore_unfixed
     if shown if own_rule else not answer["compliant"]:
-        raise SystemExit(Exit.VULNERABLE)
+        raise SystemExit(ExitCode.VULNERABLE)
 
 
 def _print(answer: dict[str, Any], shown: list[dict[str, Any]]) -> None:

@@ -17,7 +17,7 @@ from hivemind.cli.templates.verbs import add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from hivemind.watching.diagnosis import describe_alert
 from hivemind.watching.root_cause import describe_alert_group, group_alerts
 
@@ -67,7 +67,7 @@ add_request(alert, "info", "GET", "/alerts/{alert_id}", "Show an alert.", readab
 add_request(alert, "ack", "POST", "/alerts/{alert_id}/acknowledge", "Acknowledge an alert.")
 
 
-def _end(_context: click.Context, _parameter: click.Parameter, value: str) -> str:
+def _parse_silence_end(_context: click.Context, _parameter: click.Parameter, value: str) -> str:
     try:
         return format_utc(round(time.time() + duration_s(value)))
     except ValueError as error:
@@ -76,7 +76,9 @@ def _end(_context: click.Context, _parameter: click.Parameter, value: str) -> st
 
 @alert.command("silence")
 @click.argument("alert_id")
-@click.option("--for", "until", default="1h", show_default=True, callback=_end, help="Duration, such as 30m or 2h.")
+@click.option(
+    "--for", "until", default="1h", show_default=True, callback=_parse_silence_end, help="Duration, such as 30m or 2h."
+)
 @click.option("--reason", default="", help="Reason for the silence.")
 @pass_session
 def silence(session: Session, alert_id: str, until: str, reason: str) -> None:
@@ -112,4 +114,4 @@ def test(session: Session, receiver: str) -> None:
     answer = session.ask(lambda client: client.post(f"/alert-receivers/{path_part(receiver)}/test"))
     show(session.output, answer)
     if not answer["taken"]:
-        raise SystemExit(Exit.GENERAL)
+        raise SystemExit(ExitCode.GENERAL)

@@ -8,7 +8,7 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 
 _COLUMNS = {
     "NODE": "node_id",
@@ -82,7 +82,7 @@ def test(session: Session, export: str) -> None:
     answer = session.ask(lambda client: client.post(f"/observability/{export}/test"))
     show(session.output, answer)
     if not answer["taken"]:
-        raise SystemExit(Exit.GENERAL)
+        raise SystemExit(ExitCode.GENERAL)
 
 
 @observability.command("off")

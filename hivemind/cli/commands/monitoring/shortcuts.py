@@ -14,8 +14,8 @@ from hivemind.cli.connection.listing import fetch_labelled_apps
 from hivemind.cli.connection.session import Session, details_options
 from hivemind.cli.output.replication import format_volume
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs
-from hivemind.cli.templates.rows import Row, View, list_options
-from hivemind.cli.templates.verbs import SEVERAL, run_for_each
+from hivemind.cli.templates.rows import ListView, Row, list_options
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each
 from hivemind.client.address import path_part
 from hivemind.terminal.readable import format_size
 
@@ -46,7 +46,7 @@ _USAGE_QUERY = """query($namespace: String, $offset: Int) {
     containers(limit: 1000, offset: $offset, namespace: $namespace) {
     id namespace app { name } node { id } metrics {
     cpu_usage memory_usage memory_limit network_rx network_tx block_read block_write timestamp } } }"""
-_AT_ONCE = 1000
+_PAGE_SIZE = 1000
 _NEWEST_S = 30.0
 _CONTAINER_ID = re.compile(r".+\.\d+\.[0-9a-f]{10}")
 
@@ -108,7 +108,7 @@ async def _add_side_logs(client: AsyncRequests, source: LogSource) -> list[LogSo
 
 
 @click.command()
-@click.argument("name", **SEVERAL)
+@click.argument("name", **MULTIPLE_NAMES)
 @click.option(
     "--format", "-f", "template", metavar="TEMPLATE", help="Print only these fields, such as '{{.image}} {{.status}}'."
 )
@@ -132,7 +132,7 @@ def inspect(session: Session, name: Sequence[str], template: str | None, kind: s
     async def all_of(client: AsyncRequests) -> list[Row]:
         return [await work(client, each) for each in name]
 
-    View.from_template(template).print(session.output, session.ask(all_of))
+    ListView.from_template(template).print(session.output, session.ask(all_of))
 
 
 async def _find(client: AsyncRequests, name: str, kinds: Sequence[str]) -> tuple[str, Any]:
@@ -175,7 +175,7 @@ async def _fetch_metrics(client: AsyncRequests, namespace: str | None) -> list[R
         answer = await client.raw("POST", "/graphql", body={"query": _USAGE_QUERY, "variables": variables})
         more = json.loads(answer)["data"]["containers"]
         found += more
-        if len(more) < _AT_ONCE:
+        if len(more) < _PAGE_SIZE:
             return found
 
 

@@ -22,7 +22,7 @@ from hivemind.client import ApiError, ClientError, UntrustedServer
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import Exit, print_remark
+from hivemind.terminal.remarks import ExitCode, print_remark
 from hivemind.terminal.terminal_text import escape_controls
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 _CONTAINER = re.compile(r".+[.-]\d+(\.[0-9a-f]{10})?")
-_MOST_ALERTS = 5
+_MAX_LISTED_ALERTS = 5
 _ROOT_CAUSES = ("node-lost", "node-unreachable", "link-broken", "engine-unavailable", "disk-full")
 
 
@@ -87,14 +87,14 @@ def _print_alerts(alerts: list[dict[str, Any]]) -> None:
 
     alerts = sorted(alerts, key=lambda alert: (alert["severity"] != "critical", alert["kind"] not in _ROOT_CAUSES))
     groups = group_alerts(alerts)
-    for group in groups[:_MOST_ALERTS]:
+    for group in groups[:_MAX_LISTED_ALERTS]:
         alert = group[0]
         # Earlier versions have no titles.
         title, text = alert.get("title") or "", describe_alert(alert)
         is_repeated = text.lower().startswith(title.lower())
         words = [describe_alert_group(group)] if group[1:] else [text] if is_repeated else [title, text]
         print_remark(escape_controls(": ".join(filter(None, (alert["severity"], *words)))))
-    if more := sum(map(len, groups[_MOST_ALERTS:])):
+    if more := sum(map(len, groups[_MAX_LISTED_ALERTS:])):
         print_remark(f"and {more} more: `hivemind alert ls`")
 
 
@@ -154,7 +154,7 @@ def _resolve_app(session: Session, name: str) -> str:
 
 def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
     from hivemind.client import Client
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     async def ask_health(client: Client) -> Response:
         try:
@@ -186,13 +186,13 @@ def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
             problem = await missing(client)
             return problem is None
 
-        await look_until(look, timeout)
+        await poll_until(look, timeout)
         return problem
 
     problem = session.run(until_ready)
     if problem is not None:
         click.echo(f"hivemind: not ready after {timeout:g} s: {problem}", err=True)
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
 
 
 @click.command()

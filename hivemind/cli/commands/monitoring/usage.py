@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session
-from hivemind.cli.templates.logs import parse_moment
+from hivemind.cli.templates.logs import parse_time_option
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.terminal.readable import format_size
 from hivemind.terminal.remarks import print_remark
@@ -31,14 +31,14 @@ _COLUMNS = {
 }
 _WIDTH = 30
 _BARS = "▁▂▃▄▅▆▇█"
-_SHORTEST_STEP_S = 15
+_MIN_STEP_S = 15
 
 
 @click.command(short_help="Show recent CPU, memory and network usage.")
 @click.argument("app", required=False)
 @click.option("--by", type=click.Choice(["node", "app", "container"]), help="Group the rows by this (default: node).")
 @click.option("--node", help="Only usage on this node.")
-@click.option("--since", default="1h", callback=parse_moment, help="Start time, at most 6h ago (default: 1h).")
+@click.option("--since", default="1h", callback=parse_time_option, help="Start time, at most 6h ago (default: 1h).")
 @list_options(_COLUMNS, readable=lambda row: _format_row(row))
 def usage(session: Session, app: str | None, by: str | None, node: str | None, since: str) -> list[Row]:
     """Show recent CPU, memory and network usage of all nodes, or of an app's containers.
@@ -46,7 +46,7 @@ def usage(session: Session, app: str | None, by: str | None, node: str | None, s
     Requests are those to app domains; `--by app` breaks them down. CPU is in cores. The nodes record this history;
     `hivemind top` shows current container usage.
     """
-    step_s = _SHORTEST_STEP_S
+    step_s = _MIN_STEP_S
     if since.replace(".", "", 1).isdecimal():
         step_s = max(step_s, math.ceil((time.time() - float(since)) / _WIDTH))
     answer = session.ask(

@@ -13,7 +13,7 @@ from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import explain_interrupt
-from hivemind.watching.polling import look_until
+from hivemind.watching.polling import poll_until
 
 _COLUMNS = {
     "ADDRESS": "address",
@@ -100,7 +100,7 @@ def _wait_for_holder(session: Session, address: str, timeout_s: float) -> Row:
         seen.update(await client.get(f"/addresses/{path_part(address)}"))
         return bool(seen["status"] == "held")
 
-    session.run(lambda client: look_until(lambda: look(client), timeout_s))
+    session.run(lambda client: poll_until(lambda: look(client), timeout_s))
     if seen["status"] != "held":
         raise click.ClickException(
             f"{address} was created, but is {seen['status']} after {timeout_s:g} s: {seen['message']}."

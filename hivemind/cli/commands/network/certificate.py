@@ -10,7 +10,7 @@ import click
 
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.inputs.data_source import DATA_FILE
-from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, add_request, run_for_each
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 
@@ -46,7 +46,7 @@ add_list(certificate, _PATH, "certificates", _COLUMNS, "List certificates.")
 
 
 @certificate.command()
-@click.argument("name", **SEVERAL)
+@click.argument("name", **MULTIPLE_NAMES)
 @click.option("--pem", is_flag=True, help="Print only the certificate chain, in PEM.")
 @details_options
 def info(session: Session, name: Sequence[str], pem: bool) -> None:

@@ -23,7 +23,7 @@ _ENCRYPTED = re.compile(
     re.DOTALL,
 )
 _PEM, _PKCS8 = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
-_OPEN = serialization.NoEncryption()
+_NO_ENCRYPTION = serialization.NoEncryption()
 
 
 def read_pem(file: Path) -> str:
@@ -59,7 +59,7 @@ def _decrypt(block: str, file: Path) -> str:
         key = serialization.load_pem_private_key(block.encode(), _ask_passphrase(file).encode())
     except ValueError as error:
         raise click.UsageError(f"{file}: the passphrase is wrong, or the key is damaged") from error
-    return key.private_bytes(_PEM, _PKCS8, _OPEN).decode()
+    return key.private_bytes(_PEM, _PKCS8, _NO_ENCRYPTION).decode()
 
 
 def _convert_der(data: bytes) -> str:
@@ -69,7 +69,7 @@ def _convert_der(data: bytes) -> str:
     except ValueError:
         pass
     try:
-        return serialization.load_der_private_key(data, None).private_bytes(_PEM, _PKCS8, _OPEN).decode()
+        return serialization.load_der_private_key(data, None).private_bytes(_PEM, _PKCS8, _NO_ENCRYPTION).decode()
     except (ValueError, TypeError):
         return ""
 
@@ -81,7 +81,7 @@ def _convert_pkcs12(data: bytes, file: Path) -> str:
     certificates = [found.cert, *found.additional_certs]
     parts = [one.certificate.public_bytes(_PEM) for one in certificates if one is not None]
     if found.key is not None:
-        parts.append(found.key.private_bytes(_PEM, _PKCS8, _OPEN))
+        parts.append(found.key.private_bytes(_PEM, _PKCS8, _NO_ENCRYPTION))
     return b"".join(parts).decode()
 
 

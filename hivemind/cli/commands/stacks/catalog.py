@@ -10,7 +10,12 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.stacks.deploys import add_atomic_option, conclude, explain_lost_response, make_timeout_option
+from hivemind.cli.commands.stacks.deploys import (
+    add_atomic_option,
+    explain_lost_response,
+    finish_deploy,
+    make_timeout_option,
+)
 from hivemind.cli.commands.volumes.backup_schedule import add_target_options, apply_target_flags
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
 from hivemind.cli.connection.session import Session, details_options, pass_session
@@ -24,7 +29,7 @@ from hivemind.terminal.remarks import print_remark, warn, warn_only_once
 from hivemind.terminal.table import escape_controls
 from hivemind.watching.changes import show_changes
 
-_FETCH_S = 660.0
+_REQUEST_TIMEOUT_S = 660.0
 """The request timeout. Any request may first have to fetch a repository, for which nodes allow git ten minutes."""
 _TEMPLATES = {"TEMPLATE": "id", "CATEGORY": "category", "DESCRIPTION": "description"}
 _INSTALLED = {
@@ -43,7 +48,9 @@ def catalog() -> None:
 
 
 def _send(session: Session, method: str, path: str, body: Row | None = None, **params: str | None) -> Row:
-    response = session.ask(lambda client: client.request(method, path, body=body, params=params, timeout_s=_FETCH_S))
+    response = session.ask(
+        lambda client: client.request(method, path, body=body, params=params, timeout_s=_REQUEST_TIMEOUT_S)
+    )
     return dict(response.data)
 
 
@@ -60,7 +67,7 @@ def _deploy(session: Session, stack: str, send: Send, body: Row, mode: DeployMod
     with explain_lost_response(session, stack):
         submission = submit(stack, lambda fields: send(body | fields), mode, has_stages=has_stages)
     print_warnings(session.output, submission.response)
-    return conclude(session, submission, mode)
+    return finish_deploy(session, submission, mode)
 
 
 def _print(text: str) -> None:
@@ -266,7 +273,7 @@ def install(
     send = partial(_send, session, "POST", "/catalog/install")
     mode = DeployMode.from_flags(detach=detach, atomic=atomic, timeout_s=timeout)
     while (plan := _plan(send, body, mode))["missing"]:
-        _ask_for(plan["missing"], body, yes=yes)
+        _prompt_for_variables(plan["missing"], body, yes=yes)
     with warn_only_once():
         if dry_run or session.output == "table":
             _show_plan(session, plan)
@@ -277,7 +284,7 @@ def install(
     _show_result(session, answer, has_waited=not detach)
 
 
-def _ask_for(missing: Sequence[Row], body: Row, *, yes: bool) -> None:
+def _prompt_for_variables(missing: Sequence[Row], body: Row, *, yes: bool) -> None:
     """Prompt for the `missing` variables, and add their values to `body`.
 
     Raises click.UsageError if prompting is not possible.

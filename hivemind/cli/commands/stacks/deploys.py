@@ -29,7 +29,7 @@ from hivemind.terminal.remarks import print_remark, warn
 from hivemind.watching.changes import show_changes
 
 _SHORT_HASH = 10
-_NAMED_CHANGES = 4
+_MAX_LISTED_CHANGES = 4
 _COLUMNS = {
     "DEPLOY": "number",
     "STATUS": "status",
@@ -101,7 +101,7 @@ def _has_had_contact(session: Session) -> bool:
     return any(continuity.server is not None for _, continuity in session.contacts.values())
 
 
-def conclude(session: Session, submission: Submission, mode: DeployMode) -> Response:
+def finish_deploy(session: Session, submission: Submission, mode: DeployMode) -> Response:
     """Wait for a deploy if `mode` says so, and return the response to print. Exits unless the deploy succeeds."""
     if not mode.watched:
         if mode.atomic:
@@ -154,11 +154,11 @@ def _fetch_stack(session: Session, name: str) -> dict[str, Any]:
 def _find_newest(session: Session, name: str) -> int:
     """Return the number of a stack's newest deploy. Raises click.ClickException if it has none."""
     if (deploy := _fetch_stack(session, name).get("last_deploy")) is None:
-        raise _refuse_without_deploys(name)
+        raise _make_no_deploys_error(name)
     return int(deploy["number"])
 
 
-def _refuse_without_deploys(name: str) -> click.ClickException:
+def _make_no_deploys_error(name: str) -> click.ClickException:
     return click.ClickException(
         f"stack {name!r} has no recorded deploys: they are recorded once all nodes run version 0.6.0. For a single"
         f" service, use `hivemind app history`, `hivemind wait` or `hivemind app rollback`, with -n {name}"
@@ -229,8 +229,8 @@ def _summarise_changes(changes: Sequence[Row]) -> str:
         return f"{change['change']} {name}" + (f" ({', '.join(change['fields'])})" if change["fields"] else "")
 
     texts = [describe(each) for each in changes if each["change"] != "none"]
-    more = f" and {len(texts) - _NAMED_CHANGES} more" if len(texts) > _NAMED_CHANGES else ""
-    return ", ".join(texts[:_NAMED_CHANGES]) + more
+    more = f" and {len(texts) - _MAX_LISTED_CHANGES} more" if len(texts) > _MAX_LISTED_CHANGES else ""
+    return ", ".join(texts[:_MAX_LISTED_CHANGES]) + more
 
 
 def _describe_source(source: Row) -> str:
@@ -317,7 +317,7 @@ def history(session: Session, name: str | None, manual: bool) -> list[Row]:
             print_remark("note: the stack also has deploys that no run made; --all or --manual lists them")
         return _merge_runs(fetch_all_rows(own, f"/cicd/pipelines/{path_part(name)}/runs", "runs"), deploys, shown)
     if not deploys:
-        raise _refuse_without_deploys(name)
+        raise _make_no_deploys_error(name)
     return deploys
 
 
@@ -378,7 +378,7 @@ def rollback(
     print_remark(f"note: `hivemind rollback {name} --stack` undoes the last change, of code or settings")
     stack = {} if commit is not None else _fetch_stack(session, name)
     if number is not None and stack.get("last_deploy") is None:
-        raise _refuse_without_deploys(name)
+        raise _make_no_deploys_error(name)
     if number is not None and stack.get("source") is not None and not exact:
         commit = session.ask(lambda client: client.get(make_deploys_path(name, number)))["source"]["commit"]
     if commit is not None or (number is None and stack.get("source") is not None):
@@ -393,4 +393,4 @@ def rollback(
     for text in response["warnings"]:
         warn(text)
     mode = DeployMode(atomic=number is not None, watched=not detach, timeout_s=timeout)
-    show_result(session, conclude(session, Submission(name, response), mode), mode)
+    show_result(session, finish_deploy(session, Submission(name, response), mode), mode)

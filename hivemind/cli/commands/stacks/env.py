@@ -206,7 +206,7 @@ def import_variables(session: Session, file: Path, secret: bool | None, **option
     from api.formats.text_files import decode_file
     from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, expand_names
     from consensus.model.expansion import TooLarge
-    from consensus.model.secret_references import SHORTEST
+    from consensus.model.secret_references import MIN_SECRET_LENGTH
     from hivemind.cli.inputs.data_source import read_file
     from hivemind.deploying.stack_inputs import fetch_stack_variables
 
@@ -226,7 +226,7 @@ def import_variables(session: Session, file: Path, secret: bool | None, **option
     changes: dict[str, object] = {name: {"value": text, "secret": secret} for name, text in values.items()}
     for name in templates:
         rest = expand_names(values[name], {})
-        if secret and len(rest) >= SHORTEST:
+        if secret and len(rest) >= MIN_SECRET_LENGTH:
             warn(f"{file}: {name} is secret, so the database variables in it are empty; set it with `env set --expand`")
             changes[name] = {"value": rest, "secret": True}
         else:

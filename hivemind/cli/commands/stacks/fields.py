@@ -12,8 +12,8 @@ from hivemind.cli.commands.stacks.deploys import make_timeout_option
 from hivemind.cli.commands.stacks.settings import STACK_OPTION, change_settings, choose_stack, fetch_settings
 from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.specs.build_flags import BUILD_FIELDS, BUILT_SERVICE, add_build_options, take_build_change
-from hivemind.cli.specs.container_args import WithContainerArgs
+from hivemind.cli.specs.build_flags import BUILD_FIELDS, BUILT_SERVICE, add_build_options, pop_build_change
+from hivemind.cli.specs.container_args import ContainerArgsCommand
 from hivemind.cli.specs.patch_flags import make_change
 from hivemind.cli.specs.spec_options import add_field_options
 from hivemind.cli.specs.strategy_options import add_strategy_options
@@ -26,7 +26,7 @@ _COLUMNS = {"FIELD": "field", "VALUE": "value"}
 _add_detach_option = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
 
 
-def _locate(session: Session, stack: str | None, service: str) -> tuple[str, str]:
+def _resolve_stack_and_service(session: Session, stack: str | None, service: str) -> tuple[str, str]:
     """Return the stack name and the service name. `service` may include the stack, as in ``shop/web``."""
     own, slash, name = service.rpartition("/")
     if slash and stack not in (None, own):
@@ -34,7 +34,7 @@ def _locate(session: Session, stack: str | None, service: str) -> tuple[str, str
     return own if slash else choose_stack(session, stack), name
 
 
-@click.command("set", cls=WithContainerArgs)
+@click.command("set", cls=ContainerArgsCommand)
 @click.argument("name", metavar="SERVICE")
 @STACK_OPTION
 @click.option(
@@ -83,8 +83,8 @@ def set_fields(session: Session, /, name: str, stack: str | None, detach: bool, 
     hivemind set worker -n shop --extends web -- celery -A shop worker
     hivemind set cleanup -n shop --extends web --schedule @daily -- python manage.py clearsessions
     """
-    stack, name = _locate(session, stack, name)
-    build = take_build_change(name, options)
+    stack, name = _resolve_stack_and_service(session, stack, name)
+    build = pop_build_change(name, options)
     change = make_change({}, **options) and make_change(_fetch_spec(session.in_namespace(stack), name), **options)
     if build or change:
         _send(session, stack, name, change, build, detach=detach, timeout=timeout)
@@ -176,7 +176,7 @@ def unset(
     hivemind unset web -n shop start_command
     hivemind unset worker -n shop --all
     """
-    stack, name = _locate(session, stack, name)
+    stack, name = _resolve_stack_and_service(session, stack, name)
     if bool(fields) == is_all:
         raise click.UsageError(f"expected either fields or --all; `hivemind set {name} -n {stack}` lists the fields")
     if "extends" in fields:

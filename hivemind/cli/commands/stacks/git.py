@@ -87,7 +87,7 @@ _OPTIONS = {
     ),
 }
 add_source_options = combine_options(tuple(_OPTIONS.values()))
-_OF_LOCAL_FILES = (
+_LOCAL_FILE_PARAMETERS = (
     "env_files",
     "prune",
     "pull",
@@ -156,7 +156,7 @@ def _refuse_local_options() -> None:
     context = click.get_current_context()
     for parameter in context.command.params:
         is_given = context.get_parameter_source(parameter.name or "") is click.core.ParameterSource.COMMANDLINE
-        if is_given and parameter.name in _OF_LOCAL_FILES:
+        if is_given and parameter.name in _LOCAL_FILE_PARAMETERS:
             flag = "/".join((parameter.opts[0], *parameter.secondary_opts))
             advice = ": store the file as a secret, and give --variables-secret" if flag == "--env-file" else ""
             raise click.UsageError(f"{flag} is for local files, not for a stack from a repository{advice}")
@@ -183,7 +183,7 @@ def make_body(
     body = {**before, **pick_given(options, ("repository_url", "repository_secret", "branch", "poll_interval"))}
     if not body.get("repository_url"):
         raise click.UsageError("--repository is required: the stack follows no repository yet")
-    given = _rename(options, type="commit_status", secret="status_secret", api_url="status_api_url")
+    given = _map_options_to_fields(options, type="commit_status", secret="status_secret", api_url="status_api_url")
     status = get_mapping(before, "status_config") | given
     if status.get("type") == "none":
         status = {}
@@ -203,7 +203,7 @@ def make_body(
             status.pop("api_url", None)
     if options["host_key"] is not None:
         body["build_config"] = {**get_mapping(before, "build_config"), "host_key": options["host_key"]}
-    stack = get_mapping(before, "stack_config") | _rename(
+    stack = get_mapping(before, "stack_config") | _map_options_to_fields(
         options, path="path", format="kind", variables_secret="variables_secret"
     )
     if files:
@@ -218,7 +218,7 @@ def make_body(
     return _drop_empty({**body, "status_config": _drop_empty(status) or None, "stack_config": _drop_empty(stack)})
 
 
-def _rename(options: Mapping[str, Any], **names: str) -> dict[str, Any]:
+def _map_options_to_fields(options: Mapping[str, Any], **names: str) -> dict[str, Any]:
     """Return the options that were given, keyed by field name. `names` maps each field to its option."""
     return {field: options[option] for field, option in names.items() if options[option] is not None}
 
@@ -273,10 +273,10 @@ def summarise_source(stack: dict[str, Any]) -> dict[str, Any]:
     source = stack.get("source")
     if source is None:
         return {**stack, "commit": None, "sync": None}
-    return {**stack, "commit": (source["commit_hash"] or "")[:_SHORT_HASH], "sync": _name_sync(source)}
+    return {**stack, "commit": (source["commit_hash"] or "")[:_SHORT_HASH], "sync": _describe_sync_status(source)}
 
 
-def _name_sync(source: Mapping[str, Any]) -> str:
+def _describe_sync_status(source: Mapping[str, Any]) -> str:
     status = (source["last_run"] or {}).get("status")
     if status in ("pending", "running"):
         return "deploying"
@@ -296,7 +296,7 @@ def print_source(source: Mapping[str, Any], explained_run: str | None = None) ->
         "path": source["path"] or ".",
         "owner": source["owner"] or "(deleted)",
         "commit": source["commit_hash"] and f"{source['commit_hash'][:_SHORT_HASH]} {source['commit_message']}",
-        "sync": _name_sync(source),
+        "sync": _describe_sync_status(source),
     }
     facts |= {title: source[key] for title, key in (("seen_at", "seen_at"), ("poll", "poll_error")) if source.get(key)}
     if run is not None and run["status"] != "success" and not run.get("deployed_by"):

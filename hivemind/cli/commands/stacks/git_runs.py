@@ -13,7 +13,7 @@ from hivemind.cli.connection.session import Session
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.deploying.stack_deploy import FailureCause, make_deploys_path
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import ExitCode
 from hivemind.watching.root_cause import print_next_step
 
 if TYPE_CHECKING:
@@ -54,12 +54,12 @@ def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
     click.ClickException(f"run {run_id}: failed: {reason}").show()
     if cause.deploy is None:
         print_next_step(stack, cause)
-    raise SystemExit(Exit.GENERAL)
+    raise SystemExit(ExitCode.GENERAL)
 
 
 def _watch_deploy(session: Session, stack: str, number: int, run_path: str) -> None:
     """Show the progress of the run's deploy, and wait for the run, which may still have to run a chart's hooks."""
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
     from hivemind.watching.stack_progress import DeployUnsuccessful, follow_deploy, print_urls, require_success
 
     run: dict[str, Any] = {}
@@ -69,14 +69,14 @@ def _watch_deploy(session: Session, stack: str, number: int, run_path: str) -> N
             run.update(await client.get(run_path))
             return run["status"] not in ("pending", "running")
 
-        await look_until(has_ended)
+        await poll_until(has_ended)
 
     try:
         deploy = follow_deploy(session, stack, number, math.inf)
         session.run(wait_for_run)
         require_success(stack, deploy)
     except DeployUnsuccessful:
-        raise SystemExit(Exit.GENERAL) from None
+        raise SystemExit(ExitCode.GENERAL) from None
     if run["status"] != "success":
         report_run(run, to_stderr=True)
     print_urls(session, stack)

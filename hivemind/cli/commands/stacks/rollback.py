@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.stacks.deploys import conclude, explain_lost_response
+from hivemind.cli.commands.stacks.deploys import explain_lost_response, finish_deploy
 from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
 from hivemind.cli.compat.commands import drop_kind
 from hivemind.cli.connection.session import Session, pass_session
@@ -113,7 +113,9 @@ def _undo(
     if not is_shown:
         _print_plan(response)
     if response["deploy"] is not None:
-        response = conclude(session, Submission(stack, response), DeployMode(watched=not detach, timeout_s=timeout_s))
+        response = finish_deploy(
+            session, Submission(stack, response), DeployMode(watched=not detach, timeout_s=timeout_s)
+        )
     if session.output != "table":
         show(session.output, response)
     elif dry_run:

@@ -71,7 +71,7 @@ def compose_run(
     from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
     from hivemind.deploying.one_off import prepare_one_off
     from hivemind.deploying.project_files import read_project
-    from hivemind.watching.changes import wait_for
+    from hivemind.watching.changes import wait_for_app_change
     from hivemind.watching.events import print_event
 
     flags, name = RunFlags(**options), session.namespace if session.namespace_by_flag else None
@@ -112,7 +112,7 @@ def compose_run(
     try:
         with redirect_stdout(sys.stderr):
             for change in answer["objects"]:
-                wait_for(own, change, math.inf)
+                wait_for_app_change(own, change, math.inf)
         defaults = answer.get("image_entrypoint", ()), answer.get("image_command", ())
         code = _start(own, flags.make_app(answer["spec"]), flags, interactive=interactive, image_defaults=defaults)
         if flags.detach:

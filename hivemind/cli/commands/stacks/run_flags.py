@@ -86,7 +86,7 @@ class RunFlags(Struct, frozen=True, kw_only=True):
     def make_app(self, spec: Mapping[str, Any]) -> dict[str, Any]:
         """Return the request body for a one-off app based on the service's `spec`. Raises click.UsageError."""
         from consensus.model.workload import WorkloadSpec
-        from hivemind.cli.commands.apps.run_once import make_name
+        from hivemind.cli.commands.apps.run_once import make_unique_name
 
         if self.service_ports and self.publish:
             raise click.UsageError("--service-ports and --publish are mutually exclusive")
@@ -94,7 +94,7 @@ class RunFlags(Struct, frozen=True, kw_only=True):
         body = {name: value for name, value in spec.items() if name in kept and value is not None}
         ports = [port for text in self.publish for port in parse_ports("--publish", text)]
         given = {
-            "name": self.name or make_name(self.service.lower()),
+            "name": self.name or make_unique_name(self.service.lower()),
             "replicas": 1,
             "env": apply_env_flags(spec.get("env") or {}, self.env, self.env_from_file, ()),
             "user": self.user,

@@ -55,7 +55,7 @@ def change_settings(session: Session, stack: str, changes: Mapping[str, Any], *,
         warn(text)
     mode = DeployMode(watched=not detach, timeout_s=timeout)
     if response["deploy"] is not None:
-        response = deploys.conclude(session, Submission(stack, response), mode)
+        response = deploys.finish_deploy(session, Submission(stack, response), mode)
     elif "build" in changes and session.output == "table":
         print_remark(f"Saved the build settings of stack {stack}.")
     if response["objects"] or session.output != "table":

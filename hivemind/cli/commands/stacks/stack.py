@@ -33,14 +33,14 @@ from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_com
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.older_nodes import send_with_flag
 from hivemind.deploying.project import deploy_project, plan_project
-from hivemind.deploying.project_files import Application, read_project
+from hivemind.deploying.project_files import ApplicationOptions, read_project
 from hivemind.deploying.stack_deploy import FailureCause
 from hivemind.deploying.submission import DeployMode
 from hivemind.terminal.printing import format_status, show
 from hivemind.terminal.remarks import print_remark, warn
-from hivemind.terminal.survival import print_survival
+from hivemind.terminal.survival import print_failure_impact
 from hivemind.terminal.terminal_text import escape_controls
-from hivemind.watching.changes import show_changes, wait_for
+from hivemind.watching.changes import show_changes, wait_for_app_change
 from hivemind.watching.events import print_event
 from hivemind.watching.root_cause import describe_summary, has_root_cause, print_evidence, print_next_step
 
@@ -230,7 +230,7 @@ def deploy(
 
     if pull == "never":
         warn("--pull never is ignored: nodes pull the images that they lack, unless a service has `pull_policy: never`")
-    application = Application(
+    application = ApplicationOptions(
         is_chosen=is_build, flags="" if files or adopt else "--type dockerfile --prune", may_replace=bool(prune)
     )
     project, source = read_project(
@@ -258,7 +258,7 @@ def deploy(
             force_recreate=force_recreate,
             adopt=adopt,
         )
-    deploys.show_result(session, deploys.conclude(session, submission, mode), mode)
+    deploys.show_result(session, deploys.finish_deploy(session, submission, mode), mode)
 
 
 def _make_adoption_check(
@@ -354,7 +354,7 @@ def survival(session: Session, name: str | None) -> None:
     """
     name = resolve_stack(name or ".")
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}/survival"))
-    print_survival(session.output, answer, is_qualified=False)
+    print_failure_impact(session.output, answer, is_qualified=False)
 
 
 def _add_verb(verb: str, path: str, text: str) -> None:
@@ -369,7 +369,7 @@ def _add_verb(verb: str, path: str, text: str) -> None:
         name = resolve_stack(name or ".")
         answer = session.ask(lambda client: client.post(path.format(name=path_part(name))))
         for change in () if detach else answer["objects"]:
-            wait_for(replace(session, namespace=name), change, timeout)
+            wait_for_app_change(replace(session, namespace=name), change, timeout)
         show_changes(session, answer)
 
 

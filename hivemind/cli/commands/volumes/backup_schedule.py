@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.commands.backups.options import S3_SECRET_OPTION, S3_SERVICE_OPTIONS
-from hivemind.cli.commands.volumes.losses import add_yes_option, announce_loss, may_ask
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_data_loss, may_ask
 from hivemind.cli.commands.volumes.requests import copy_data
-from hivemind.cli.connection.own_namespace import change_own
+from hivemind.cli.connection.own_namespace import change_in_namespace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_options import secret_file_option
@@ -39,7 +39,16 @@ _COLUMNS = {
     "ERROR": "last_error",
     "VERIFIED": "verification",
 }
-_PLAIN = ("volume", "schedule", "time_zone", "compression", "timeout", "suspended", "verify_schedule", "incremental")
+_DIRECT_FIELDS = (
+    "volume",
+    "schedule",
+    "time_zone",
+    "compression",
+    "timeout",
+    "suspended",
+    "verify_schedule",
+    "incremental",
+)
 _S3 = ("bucket", "prefix", "endpoint", "region", "addressing_style", "access_key_id")
 
 
@@ -95,7 +104,7 @@ add_target_options = combine_options(_TARGET_OPTIONS)
 
 def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
     """Apply the flags to `body`, and return it. Raises click.UsageError for mutually exclusive flags."""
-    body |= pick_given(options, _PLAIN)
+    body |= pick_given(options, _DIRECT_FIELDS)
     merge(body, "keep", pick_given(options, ("count", "age"), prefix="keep_"))
     _apply_dump_flags(body, options)
     return apply_target_flags(body, options)
@@ -218,7 +227,7 @@ async def _start_backup(client: AsyncRequests, path: str) -> Any:
     The initial backup starts automatically, and the conflict with it must not fail a user's script.
     """
     from hivemind.client import ApiError
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     async def is_past_first() -> bool:
         schedule = await client.get(path)
@@ -229,7 +238,7 @@ async def _start_backup(client: AsyncRequests, path: str) -> Any:
     except ApiError as error:
         if error.status != 409:
             raise
-    await look_until(is_past_first)
+    await poll_until(is_past_first)
     return await client.post(f"{path}/run")
 
 
@@ -256,7 +265,7 @@ async def _wait_for_result(client: AsyncRequests, path: str, field: str, number:
 
     Raises ClickException if the run failed.
     """
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     result: dict[str, Any] = {}
 
@@ -265,7 +274,7 @@ async def _wait_for_result(client: AsyncRequests, path: str, field: str, number:
         result = (await client.get(path))[field] or {"number": 0}
         return bool(result["number"] >= number)
 
-    await look_until(look)
+    await poll_until(look)
     if result["status"] == "failed":
         raise click.ClickException(f"{noun} {result['number']} failed: {result['message']}")
     return result
@@ -327,11 +336,11 @@ def restore(session: Session, name: str, backup: str | None, volume: str | None,
         target = volume
         if target is None or "/" not in target:
             path = f"/backup-schedules/{path_part(name)}"
-            schedule = await change_own(client, path, lambda: client.get(path))
+            schedule = await change_in_namespace(client, path, lambda: client.get(path))
             target = schedule["volume"] if target is None else target
             target = f"{schedule['namespace']}/{target}" if "namespace" in schedule else target
         body: dict[str, Any] = {"schedule": session.add_namespace(name), "backup": backup, "node": node}
-        preview = await announce_loss(client, target, "Restore it?", yes=yes, first="", **body)
+        preview = await confirm_data_loss(client, target, "Restore it?", yes=yes, first="", **body)
         # Pin the backup that the user approved, because the schedule may have made a newer one during the prompt.
         body["backup"] = backup or preview.get("source")
         if preview.get("is_kept") and may_ask(yes=yes):

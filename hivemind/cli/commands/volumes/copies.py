@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.own_namespace import change_own
+from hivemind.cli.connection.own_namespace import change_in_namespace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
@@ -15,7 +15,7 @@ from hivemind.cli.output.replication import describe_failover, format_copy
 from hivemind.cli.templates.rows import Row
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import Exit, explain_interrupt, print_remark, warn
+from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_remark, warn
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -57,7 +57,7 @@ def update(session: Session, name: str, detach: bool, **options: Any) -> None:
     async def change(client: AsyncRequests) -> tuple[Any, str | None]:
         return await client.patch(path, body), client.namespace
 
-    answer, namespace = session.ask(lambda client: change_own(client, path, lambda: change(client)))
+    answer, namespace = session.ask(lambda client: change_in_namespace(client, path, lambda: change(client)))
     answer = print_warnings(session.output, answer)
     if not detach and (body.get("pooled") or body.get("copies", 1) > 1):
         from hivemind.watching.replication import wait_for_replication
@@ -83,7 +83,9 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
 
     async def preview(client: AsyncRequests) -> Any:
         path = f"/volumes/{path_part(name)}"
-        return await change_own(client, path, lambda: client.post(f"{path}/promote", {**body, "dry_run": True}))
+        return await change_in_namespace(
+            client, path, lambda: client.post(f"{path}/promote", {**body, "dry_run": True})
+        )
 
     plan = session.ask(preview)
     if dry_run and session.output != "table":
@@ -104,10 +106,10 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
     former = session.ask(lambda client: client.post(f"{path}/promote", body))["former_node_id"]
     follow = f"`hivemind volume info {plan['name']} -n {plan['namespace']}` shows the result"
     with explain_interrupt(f"The promotion continues: {follow}"):
-        volume = session.run(lambda client: _wait(client, path, former, timeout_s))
+        volume = session.run(lambda client: _wait_for_promotion(client, path, former, timeout_s))
     if volume is None or volume["node_id"] == former:
         print_remark(f"hivemind: {_explain_failure(volume, former, follow)}")
-        sys.exit(Exit.GENERAL)
+        sys.exit(ExitCode.GENERAL)
     if session.output == "table":
         last = (volume["replication"] or {}).get("last_failover")
         result = "" if last is None else f": {describe_failover(last)}"
@@ -116,12 +118,12 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
         show(session.output, volume)
 
 
-async def _wait(client: Client, path: str, former: str, timeout_s: float) -> Row | None:
+async def _wait_for_promotion(client: Client, path: str, former: str, timeout_s: float) -> Row | None:
     """Wait until the promotion has completed or is no longer pending, and return the volume.
 
     Returns None after `timeout_s`.
     """
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     result: Row | None = None
 
@@ -133,7 +135,7 @@ async def _wait(client: Client, path: str, former: str, timeout_s: float) -> Row
             result = volume
         return result is not None
 
-    await look_until(look, timeout_s)
+    await poll_until(look, timeout_s)
     return result
 
 

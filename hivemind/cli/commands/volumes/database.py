@@ -9,18 +9,18 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.stacks.databases import add, fetch_login, password, rm, show_login
-from hivemind.cli.commands.volumes.losses import add_yes_option, announce_loss, confirm, may_ask
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, confirm_data_loss, may_ask
 from hivemind.cli.commands.volumes.requests import copy_data
-from hivemind.cli.connection.own_namespace import change_own
+from hivemind.cli.connection.own_namespace import change_in_namespace
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list
-from hivemind.cli.waits.waiting_operations import run_in_turn
+from hivemind.cli.waits.waiting_operations import run_reporting_waits
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.readable import format_size
-from hivemind.terminal.remarks import Exit, explain_interrupt, print_remark, warn
+from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_remark, warn
 from hivemind.terminal.table import escape_controls
 
 if TYPE_CHECKING:
@@ -150,10 +150,10 @@ def _parse_time(context: click.Context, parameter: click.Parameter, text: str) -
         raise click.BadParameter(f"expected latest, or a time such as {example}, got {text!r:.80}") from None
 
 
-def _find_own(session: Session, name: str) -> tuple[Session, Row]:
+def _find_database_to_change(session: Session, name: str) -> tuple[Session, Row]:
     """Look up the database that the user wants to change. Return a session for its namespace, and its row."""
     path = f"/databases/{path_part(name)}"
-    row = session.ask(lambda client: change_own(client, path, lambda: client.get(path)))
+    row = session.ask(lambda client: change_in_namespace(client, path, lambda: client.get(path)))
     return replace(session, namespace=row["namespace"]), row
 
 
@@ -170,13 +170,13 @@ def _wait_for_server(session: Session, name: str) -> None:
 
 async def _wait_for_first_start(client: Client, name: str) -> None:
     """Wait until the database server has reported its volume. A deploy returns before `initdb` finishes."""
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     async def look() -> bool:
         return (await client.get(f"/databases/{path_part(name)}"))["volume"] is not None
 
     # After a timeout, continue anyway: the API then rejects the restore with the reason.
-    await look_until(look, _FIRST_START_S)
+    await poll_until(look, _FIRST_START_S)
 
 
 def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
@@ -241,7 +241,7 @@ def restore(
     if replaces and new_name is not None:
         raise click.UsageError("expected --replace or --name, not both: the database keeps its name")
     schedule = schedule and session.add_namespace(schedule)
-    session, row = _find_own(session, name)
+    session, row = _find_database_to_change(session, name)
     if row["volume"] is None and row["protection"] != "stopped":
         print_remark(f"Waiting for the first start of {row['name']}.")
         session.run(lambda client: _wait_for_first_start(client, row["name"]))
@@ -270,7 +270,7 @@ def restore(
         confirm("Replace the data?", yes=yes)
     before = _fetch_app(session, row["name"]) if replaces else None
     answer = print_warnings(
-        session.output, run_in_turn(session, row["name"], lambda client: copy_data(client, path, body))
+        session.output, run_reporting_waits(session, row["name"], lambda client: copy_data(client, path, body))
     )
     if before is not None:
         _finish_replacement(session, before, answer)
@@ -297,7 +297,7 @@ def upgrade(session: Session, name: str, image: str | None, check: bool, cancel:
         raise click.UsageError("--cancel: expected neither --image nor --check with it")
     if not cancel and image is None:
         raise click.UsageError("--image is required, such as --image postgres:18")
-    session, row = _find_own(session, name)
+    session, row = _find_database_to_change(session, name)
     name, path = row["name"], f"/databases/{path_part(row['name'])}/upgrade"
     if cancel:
         show(session.output, session.ask(lambda client: client.delete(path)))
@@ -348,7 +348,7 @@ def _wait_for_upgrade(session: Session, row: Row, upgrade_id: str, what: str, wa
         if session.output != "table":
             show(session.output, answer)
         click.echo(f"hivemind: the {what} of {name} has failed: {escape_controls(result['message'])}", err=True)
-        raise SystemExit(Exit.GENERAL)
+        raise SystemExit(ExitCode.GENERAL)
     return answer
 
 
@@ -357,7 +357,7 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
 
     Raises click.ClickException if another upgrade has replaced it.
     """
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     seen: Row = {}
 
@@ -381,7 +381,7 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
         seen = found
         return found["finished_at"] is not None
 
-    await look_until(look)
+    await poll_until(look)
     return seen
 
 
@@ -394,13 +394,13 @@ def undo(session: Session, name: str, yes: bool) -> None:
 
     The database restarts with its previous data and image. The current data is kept, so a second undo returns to it.
     """
-    session, row = _find_own(session, name)
+    session, row = _find_database_to_change(session, name)
     if (volume := row["volume"]) is None:
         raise click.ClickException(f"database {row['name']!r} has not run yet, so there is nothing to undo")
 
     async def send(client: AsyncRequests) -> Any:
-        preview = await announce_loss(client, volume, "Revert to it?", yes=yes, by="undo")
+        preview = await confirm_data_loss(client, volume, "Revert to it?", yes=yes, by="undo")
         return await copy_data(client, f"/volumes/{path_part(volume)}/undo", {"kept_copy": preview.get("source")})
 
     before = _fetch_app(session, row["name"])
-    _finish_replacement(session, before, run_in_turn(session, volume, send))
+    _finish_replacement(session, before, run_reporting_waits(session, volume, send))

@@ -20,8 +20,8 @@ from hivemind.client.errors import ClientError
 from hivemind.terminal.remarks import warn
 from runtime.volumes.archive import ArchiveError, check_archive
 from runtime.volumes.results import FAILURE_MARK
-from runtime.volumes.sealing import MAGIC, PIECE_BYTES, KeyUnavailable, SealBroken, Sealer, opened
-from runtime.volumes.thread_streams import ThreadReader, in_turn
+from runtime.volumes.sealing import CHUNK_BYTES, MAGIC, KeyUnavailable, SealBroken, Sealer, decrypt_chunks
+from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 _TAIL_BYTES = 16 * 1024
 """How much of the end of a download to keep, because a failed archive may end with the error message."""
@@ -91,17 +91,17 @@ async def restore_from(
     with file.open("rb") as source:
         if source.read(len(MAGIC)) != MAGIC:
             source.seek(0)
-            pieces = iter(lambda: source.read(PIECE_BYTES), b"")
+            pieces = iter(lambda: source.read(CHUNK_BYTES), b"")
         elif not passphrases:
             raise click.ClickException(f"{file} is encrypted; --passphrase-file is required")
         else:
             passphrase = _find_passphrase(source, passphrases, file)
             # Check the whole file first: a damaged one must not replace any data.
-            for _ in _unseal(source, passphrase, file):
+            for _ in _decrypt(source, passphrase, file):
                 pass
-            pieces = _unseal(source, passphrase, file)
+            pieces = _decrypt(source, passphrase, file)
         params = {} if node is None else {"node": node}
-        answer = await client.upload(f"/volumes/{path_part(name)}/restore", in_turn(pieces), **params)
+        answer = await client.upload(f"/volumes/{path_part(name)}/restore", iterate_in_thread(pieces), **params)
         return answer.data
 
 
@@ -112,14 +112,14 @@ def _find_passphrase(source: BinaryIO, passphrases: Sequence[bytes], file: Path)
     """
     for passphrase in passphrases:
         with suppress(click.ClickException):
-            next(_unseal(source, passphrase, file), b"")
+            next(_decrypt(source, passphrase, file), b"")
             return passphrase
     return passphrases[0]
 
 
-def _unseal(source: BinaryIO, passphrase: bytes, file: Path) -> Iterator[bytes]:
+def _decrypt(source: BinaryIO, passphrase: bytes, file: Path) -> Iterator[bytes]:
     source.seek(len(MAGIC))
     try:
-        yield from opened(source, passphrase)
+        yield from decrypt_chunks(source, passphrase)
     except (SealBroken, KeyUnavailable) as error:
         raise click.ClickException(f"{file}: {error}") from error

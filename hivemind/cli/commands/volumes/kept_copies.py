@@ -13,7 +13,7 @@ from hivemind.cli.commands.volumes.requests import add_backup_options, copy_data
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import add_list, add_request
-from hivemind.cli.waits.waiting_operations import run_in_turn
+from hivemind.cli.waits.waiting_operations import run_reporting_waits
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import warn
@@ -81,7 +81,7 @@ def restore(session: Session, id: str, volume: str | None) -> None:
     async def work(client: AsyncRequests) -> Any:
         return await copy_data(client, f"/kept-copies/{path_part(id)}/restore", {"volume": volume})
 
-    show(session.output, run_in_turn(session, id, work))
+    show(session.output, run_reporting_waits(session, id, work))
 
 
 @kept.command()

@@ -64,7 +64,7 @@ def _list_volumes(session: Session, namespaces: Sequence[str]) -> set[str]:
     return names
 
 
-async def announce_loss(
+async def confirm_data_loss(
     client: AsyncRequests, name: str, question: str, *, yes: bool, first: str = "", **order: str | None
 ) -> dict[str, Any]:
     """Preview an operation that replaces a volume's data, and prompt with `question` if data would be lost.

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from hivemind.client import Client
     from hivemind.client._async.requests import AsyncRequests
 
-_FIRST_LOOK_S = 0.3
+_FIRST_POLL_DELAY_S = 0.3
 
 
 @click.command()
@@ -75,7 +75,7 @@ async def _show_progress(client: Client, path: str) -> None:
     """Print each step of the volume's move."""
     import trio
 
-    from hivemind.watching.polling import look_until
+    from hivemind.watching.polling import poll_until
 
     shown = ""
 
@@ -94,8 +94,8 @@ async def _show_progress(client: Client, path: str) -> None:
             shown = line
         return False
 
-    await trio.sleep(_FIRST_LOOK_S)
-    await look_until(look)
+    await trio.sleep(_FIRST_POLL_DELAY_S)
+    await poll_until(look)
 
 
 def _describe_move(volume: Row) -> str:

@@ -15,17 +15,17 @@ from consensus.model.quantity import duration_text
 from hivemind.cli.commands.volumes.backup_schedule import backup_schedule
 from hivemind.cli.commands.volumes.copies import add_policy_options, promote, update
 from hivemind.cli.commands.volumes.kept_copies import kept
-from hivemind.cli.commands.volumes.losses import add_yes_option, announce_loss, confirm, may_ask
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, confirm_data_loss, may_ask
 from hivemind.cli.commands.volumes.move import move
 from hivemind.cli.commands.volumes.requests import add_backup_options, copy_data
-from hivemind.cli.connection.own_namespace import change_own
+from hivemind.cli.connection.own_namespace import change_in_namespace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.cli.output.replication import add_copy_cells, format_volume, list_copy_notes
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.templates.rows import Row, list_options
-from hivemind.cli.templates.verbs import SEVERAL, add_request, run_for_each
-from hivemind.cli.waits.waiting_operations import report_waits, run_in_turn
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request, run_for_each
+from hivemind.cli.waits.waiting_operations import report_waits, run_reporting_waits
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from hivemind.client import Client
     from hivemind.client._async.requests import AsyncRequests
 
-_LONGEST_STOP_S, _PAUSE_S = 30.0, 0.5
+_STOP_TIMEOUT_S, _PAUSE_S = 30.0, 0.5
 """How long `delete` waits for stopping containers, and how often it retries."""
 _COLUMNS = {
     "NAME": "name",
@@ -49,7 +49,7 @@ _COLUMNS = {
     "CREATED": "created_at",
     "DATA": "status",
 }
-_OF_COPIES = {"COPIES": "ready", "LAG": "lag"}
+_REPLICATION_COLUMNS = {"COPIES": "ready", "LAG": "lag"}
 """The columns that are shown only if a volume is replicated."""
 
 
@@ -87,9 +87,9 @@ def _choose_list_columns(usage: bool) -> dict[str, str]:
     """
     columns = _choose_columns(usage)
     if not sys.stdout.isatty():
-        return columns | _OF_COPIES
+        return columns | _REPLICATION_COLUMNS
     early = dict(takewhile(lambda column: column[0] != "USED BY", columns.items()))
-    return early | _OF_COPIES | columns
+    return early | _REPLICATION_COLUMNS | columns
 
 
 def _format_row(row: Row) -> Row:
@@ -105,7 +105,7 @@ def _format_row(row: Row) -> Row:
     notes=list_copy_notes,
     qualified=True,
     choose_columns=_choose_list_columns,
-    optional=_OF_COPIES,
+    optional=_REPLICATION_COLUMNS,
 )
 def ls(session: Session, usage: bool) -> Sequence[Row]:
     """List volumes.
@@ -175,7 +175,7 @@ def create(session: Session, name: str, kind: str, labels: Sequence[str], **opti
 
 
 @volume.command()
-@click.argument("name", **SEVERAL)
+@click.argument("name", **MULTIPLE_NAMES)
 @click.option("--force", "-f", is_flag=True, help="Delete the volumes even if containers use them.")
 @add_yes_option
 @pass_session
@@ -189,10 +189,10 @@ def delete(session: Session, name: Sequence[str], force: bool, yes: bool) -> Non
         path, body = f"/volumes/{path_part(name)}", {"name": name, "force": force}
         if may_ask(yes=yes or force):
             await _confirm_deletion(client, path)
-        end_s, had_users = time.monotonic() + _LONGEST_STOP_S, True
+        end_s, had_users = time.monotonic() + _STOP_TIMEOUT_S, True
         while True:
             try:
-                return await change_own(client, path, lambda: client.post("/volumes/delete", body))
+                return await change_in_namespace(client, path, lambda: client.post("/volumes/delete", body))
             except ApiError as error:
                 if error.status != 409 or time.monotonic() > end_s:
                     raise
@@ -276,12 +276,12 @@ def restore(
     age = f"{file} was written {duration_text(max(1.0, time.time() - file.stat().st_mtime))} ago."
 
     async def send(client: Client) -> Any:
-        await announce_loss(client, name, "Restore it?", yes=yes, first=age, node=node)
+        await confirm_data_loss(client, name, "Restore it?", yes=yes, first=age, node=node)
         return await restore_from(client, name, file, node, passphrases)
 
     async def work(client: Client) -> Any:
         path = f"/volumes/{path_part(name)}"
-        return await report_waits(client, name, lambda _: change_own(client, path, lambda: send(client)))
+        return await report_waits(client, name, lambda _: change_in_namespace(client, path, lambda: send(client)))
 
     show(session.output, session.run(work))
 
@@ -298,10 +298,10 @@ def reset(session: Session, name: str, yes: bool) -> None:
     path = f"/volumes/{path_part(name)}"
 
     async def send(client: AsyncRequests) -> Any:
-        await announce_loss(client, name, "Continue with an empty volume?", yes=yes, by="reset")
+        await confirm_data_loss(client, name, "Continue with an empty volume?", yes=yes, by="reset")
         return await client.post(f"{path}/reset")
 
-    show(session.output, session.ask(lambda client: change_own(client, path, lambda: send(client))))
+    show(session.output, session.ask(lambda client: change_in_namespace(client, path, lambda: send(client))))
 
 
 @volume.command()
@@ -318,10 +318,13 @@ def undo(session: Session, name: str, kept_copy: str | None, yes: bool) -> None:
     path, chosen = f"/volumes/{path_part(name)}", {"kept_copy": kept_copy} if kept_copy else {}
 
     async def send(client: AsyncRequests) -> Any:
-        preview = await announce_loss(client, name, "Revert to it?", yes=yes, by="undo", **chosen)
+        preview = await confirm_data_loss(client, name, "Revert to it?", yes=yes, by="undo", **chosen)
         return await copy_data(client, f"{path}/undo", {"kept_copy": kept_copy or preview.get("source")})
 
-    show(session.output, run_in_turn(session, name, lambda client: change_own(client, path, lambda: send(client))))
+    show(
+        session.output,
+        run_reporting_waits(session, name, lambda client: change_in_namespace(client, path, lambda: send(client))),
+    )
 
 
 @volume.command()
@@ -363,7 +366,7 @@ def rollback(session: Session, name: str, snapshot_name: str, yes: bool) -> None
     path = f"/volumes/{path_part(name)}"
 
     async def send(client: AsyncRequests) -> Any:
-        await announce_loss(client, name, "Roll back?", yes=yes, by="rollback", snapshot=snapshot_name)
+        await confirm_data_loss(client, name, "Roll back?", yes=yes, by="rollback", snapshot=snapshot_name)
         return await copy_data(client, f"{path}/rollback", {"snapshot": snapshot_name})
 
-    show(session.output, session.ask(lambda client: change_own(client, path, lambda: send(client))))
+    show(session.output, session.ask(lambda client: change_in_namespace(client, path, lambda: send(client))))

@@ -27,7 +27,7 @@ from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.retries import Backoff, StoreUnavailable
 from runtime.volumes.backups.store import StoreError
-from runtime.volumes.thread_streams import ThreadReader, join_pieces
+from runtime.volumes.thread_streams import ThreadReader, rechunk
 from runtime.waiting import open_plain_nursery, wait_all
 
 T = TypeVar("T")
@@ -124,7 +124,7 @@ class SnapshotBackup:
         def write(writer: BlobWriter) -> Pass:
             at = format_time(int(parse_id_time(self._point_id)) * 10**9)
             node, content = Node(DUMP, "file", 0o600, at, at, at, links=1), list[str]()
-            for block in join_pieces(unpack_dump(cast(IO[bytes], source)), BLOCK_BYTES):
+            for block in rechunk(unpack_dump(cast(IO[bytes], source)), BLOCK_BYTES):
                 content.append(writer.add_data(block))
                 node.size += len(block)
             node.content = content

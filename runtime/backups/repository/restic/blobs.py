@@ -12,7 +12,7 @@ import zstandard
 
 from runtime.backups.repository.restic.catalog import Catalog
 from runtime.backups.repository.restic.crypto import Corrupt, compute_id
-from runtime.backups.repository.restic.index import Index, Pack, Place, Survey, run_blocking
+from runtime.backups.repository.restic.index import BlobLocation, BlobUsage, Index, Pack, run_blocking
 from runtime.backups.repository.restic.packs import (
     IndexFile,
     NewPack,
@@ -64,7 +64,7 @@ class Blobs(Catalog):
             except ObjectMissing:
                 pack.stored_bytes = None
             except Corrupt:
-                await self.note_damage(DATA, pack.id)
+                await self.record_damage(DATA, pack.id)
             else:
                 pack.run = run
                 await self.write_index(listed, run)
@@ -99,7 +99,7 @@ class Blobs(Catalog):
         self.added_bytes += len(sealed)
         return pack
 
-    async def note_damage(self, folder: str, name: str) -> None:
+    async def record_damage(self, folder: str, name: str) -> None:
         """Stop relying on a damaged pack or index file, and mark it in the repository for the next backup."""
         if name in self.damaged:
             return
@@ -119,25 +119,25 @@ class Blobs(Catalog):
     async def verify_pack(self, pack: Pack) -> None:
         try:
             if await run_blocking(compute_id, await self.store.read(DATA, pack.id, 0, pack.size_bytes)) != pack.id:
-                await self.note_damage(DATA, pack.id)
+                await self.record_damage(DATA, pack.id)
         except ObjectMissing:
-            await self._note_absence(pack)
+            await self._on_pack_missing(pack)
         self.doubtful.discard(pack)
 
-    async def _note_absence(self, pack: Pack) -> None:
+    async def _on_pack_missing(self, pack: Pack) -> None:
         """Record that a pack is missing, and refresh the index, since a prune may have moved its blobs."""
         async with self._refreshing:
             if pack.stored_bytes is not None:
                 await self.refresh()
                 pack.stored_bytes = None
 
-    async def _look_again(self) -> None:
+    async def _refresh_once(self) -> None:
         async with self._refreshing:
             if not self._has_looked_again:
                 await self.refresh()
                 self._has_looked_again = True
 
-    def locate(self, key: bytes) -> list[Place]:
+    def locate(self, key: bytes) -> list[BlobLocation]:
         """Like `Index.locate`, but refresh the listing once if the blob is not found.
 
         A listing during a prune may miss both the old and the new pack.
@@ -145,15 +145,17 @@ class Blobs(Catalog):
         places = self.index.locate(key)
         if (places and places[0].exists) or self._has_looked_again:
             return places
-        trio.from_thread.run(self._look_again)
+        trio.from_thread.run(self._refresh_once)
         return self.index.locate(key)
 
-    async def read(self, wanted: Iterable[Place], *, is_sealed: bool = False) -> dict[bytes, tuple[Place, bytes]]:
+    async def read(
+        self, wanted: Iterable[BlobLocation], *, is_sealed: bool = False
+    ) -> dict[bytes, tuple[BlobLocation, bytes]]:
         """Read and verify blobs from any copy, and return them by key. Unreadable blobs are omitted."""
-        places, found = list({each.key: each for each in wanted}.values()), dict[bytes, tuple[Place, bytes]]()
+        places, found = list({each.key: each for each in wanted}.values()), dict[bytes, tuple[BlobLocation, bytes]]()
         tried: set[tuple[bytes, Pack]] = set()
 
-        def decode(group: list[Place], data: bytes) -> bool:
+        def decode(group: list[BlobLocation], data: bytes) -> bool:
             decompressor, is_intact = zstandard.ZstdDecompressor(), True
             for place in group:
                 sealed = memoryview(data)[place.offset - group[0].offset :][: place.length]
@@ -166,19 +168,19 @@ class Blobs(Catalog):
                     is_intact = False
             return is_intact
 
-        async def read_group(group: list[Place]) -> None:
+        async def read_group(group: list[BlobLocation]) -> None:
             pack, start = group[0].pack, group[0].offset
             try:
                 async with self._requests:
                     data = await self.store.read(DATA, pack.id, start, group[-1].offset + group[-1].length - start)
                     is_intact = await run_blocking(decode, group, data)
             except ObjectMissing:
-                await self._note_absence(pack)
+                await self._on_pack_missing(pack)
             else:
                 if not is_intact:
-                    await self.note_damage(DATA, pack.id)
+                    await self.record_damage(DATA, pack.id)
 
-        def find_other_copies() -> list[Place]:
+        def find_other_copies() -> list[BlobLocation]:
             tried.update((each.key, each.pack) for each in places)
             others = (other for each in places for other in reversed(self.locate(each.key)))
             return list(
@@ -207,7 +209,7 @@ class Blobs(Catalog):
                     packed = self.store.key.open(sealed)
                     check_id(tree_id, _expand_tree(packed, place.size))
                 except Corrupt:
-                    trio.from_thread.run(self.note_damage, DATA, place.pack.id)
+                    trio.from_thread.run(self.record_damage, DATA, place.pack.id)
                 else:
                     return decode_tree(_expand_tree(packed, place.size))
         raise Corrupt
@@ -224,10 +226,10 @@ class Blobs(Catalog):
             else:
                 data = await self.store.read(DATA, pack.id, 0, pack.size_bytes)
         except ObjectMissing:
-            await self._note_absence(pack)
+            await self._on_pack_missing(pack)
             return False
         if await run_blocking(compute_id, data) != pack.id:
-            await self.note_damage(DATA, pack.id)
+            await self.record_damage(DATA, pack.id)
         self.doubtful.discard(pack)
         self._spooled[pack] = await run_blocking(self.index.spool, data)
         return True
@@ -248,7 +250,7 @@ class Blobs(Catalog):
                     keys = []
         self.index.require(keys)
 
-    async def copy(self, places: Collection[Place], run: str) -> bool:
+    async def copy(self, places: Collection[BlobLocation], run: str) -> bool:
         """Copy the readable blobs among `places` into new packs, and return whether any was copied."""
         full: list[NewPack] = []
         builders = {False: PackBuilder(self.store.key, "data", full.append)}
@@ -268,7 +270,7 @@ class Blobs(Catalog):
             await self.write_pack(full.pop(), run)
         return has_copied
 
-    async def secure(self, run: str) -> Survey:
+    async def secure(self, run: str) -> BlobUsage:
         """Copy the needed blobs out of packs that may be deleted, and return how they are now stored.
 
         Call `refresh` first.
@@ -280,9 +282,9 @@ class Blobs(Catalog):
         return survey
 
 
-def split_batches(places: Iterable[Place]) -> Iterator[list[Place]]:
+def split_batches(places: Iterable[BlobLocation]) -> Iterator[list[BlobLocation]]:
     """Yield the blob locations in stored order, in batches that fit in memory."""
-    batch, size = list[Place](), 0
+    batch, size = list[BlobLocation](), 0
     for place in sorted(places, key=_find_position):
         batch.append(place)
         if (size := size + place.length) >= BATCH_BYTES:
@@ -292,13 +294,13 @@ def split_batches(places: Iterable[Place]) -> Iterator[list[Place]]:
         yield batch
 
 
-def _find_position(place: Place) -> tuple[int, int]:
+def _find_position(place: BlobLocation) -> tuple[int, int]:
     return place.pack.number, place.offset
 
 
-def _group_ranges(places: Iterable[Place]) -> list[list[Place]]:
+def _group_ranges(places: Iterable[BlobLocation]) -> list[list[BlobLocation]]:
     """Group nearby blobs, so that each group can be read with one range request."""
-    groups: list[list[Place]] = []
+    groups: list[list[BlobLocation]] = []
     for place in sorted(places, key=_find_position):
         first, last = (groups[-1][0], groups[-1][-1]) if groups else (None, None)
         is_near = last is not None and last.pack is place.pack and place.offset - last.offset - last.length < _GAP_BYTES

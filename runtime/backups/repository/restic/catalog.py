@@ -38,7 +38,7 @@ class Catalog(ABC):
         self._index_sizes: dict[str, int] = {}
 
     @abstractmethod
-    async def note_damage(self, folder: str, name: str) -> None:
+    async def record_damage(self, folder: str, name: str) -> None:
         """Record that a pack or an index file is damaged."""
 
     async def load(self) -> None:
@@ -77,7 +77,7 @@ class Catalog(ABC):
             except ObjectMissing:
                 del files[name]
             except Corrupt:
-                await self.note_damage(INDEX, name)
+                await self.record_damage(INDEX, name)
 
         await run_each(load_index, [name for name in files if name not in self.index_files and name not in marks])
         unknown = [name for name in sizes if name not in self.index.packs and name not in self._unreadable]

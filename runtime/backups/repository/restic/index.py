@@ -50,14 +50,14 @@ _COPIES = """
 (SELECT * FROM wanted CROSS JOIN main.blobs USING (key)
 UNION ALL SELECT * FROM wanted CROSS JOIN saved.blobs USING (key))
 """
-_SURVEY = """
+_NEEDED_BLOBS = """
 SELECT needed.key AS key, CASE count(a.pack) + count(b.pack) WHEN 1 THEN ifnull(a.pack, b.pack) END AS pack,
     ifnull(a.length, b.length) AS length, ifnull(a.size, b.size) AS size
 FROM needed LEFT JOIN main.blobs a ON a.key = needed.key LEFT JOIN saved.blobs b ON b.key = needed.key
 GROUP BY needed.key
 """
 """Selects each needed blob with its pack, or with NULL unless it has exactly one copy."""
-_TOTALS = f"SELECT pack, sum(length), sum(ifnull(nullif(size, 0), length)) FROM ({_SURVEY}) GROUP BY pack"
+_TOTALS = f"SELECT pack, sum(length), sum(ifnull(nullif(size, 0), length)) FROM ({_NEEDED_BLOBS}) GROUP BY pack"
 _SCHEMA = f"""
 PRAGMA journal_mode = OFF;
 PRAGMA cache_size = -4000;
@@ -111,7 +111,7 @@ class Pack:
         return self.is_sound and bool(self.index_files)
 
 
-class Place(NamedTuple):
+class BlobLocation(NamedTuple):
     """The location of one copy of a blob. `size` is its `uncompressed_length`."""
 
     key: bytes
@@ -134,7 +134,7 @@ class Place(NamedTuple):
 
 
 @dataclass
-class Survey:
+class BlobUsage:
     """A summary of how the needed blobs are stored.
 
     Attributes:
@@ -145,7 +145,7 @@ class Survey:
 
     stored_bytes: int = 0
     weights: Counter[Pack] = field(default_factory=Counter)
-    endangered: list[Place] = field(default_factory=list)
+    endangered: list[BlobLocation] = field(default_factory=list)
     unknown: int = 0
 
     def add(self, pack: Pack, length: int, size: int) -> None:
@@ -157,7 +157,7 @@ class Survey:
         return not self.endangered and not self.unknown
 
 
-def _rank(place: Place) -> tuple[bool, bool, str, str]:
+def _rank(place: BlobLocation) -> tuple[bool, bool, str, str]:
     """The sort key that puts the best copy first. It is deterministic, so concurrent prunes prefer the same copy."""
     return not place.pack.is_usable, not place.exists, place.pack.run, place.pack.id
 
@@ -265,22 +265,22 @@ class Index:
     def list_packs(self) -> list[Pack]:
         return list(self._numbered.values())
 
-    def locate(self, key: bytes) -> list[Place]:
+    def locate(self, key: bytes) -> list[BlobLocation]:
         """Return all copies of a blob, best first."""
         query = "SELECT * FROM main.blobs WHERE key = :key UNION ALL SELECT * FROM saved.blobs WHERE key = :key"
         with self._lock:
             rows = self._database.execute(query, {"key": key}).fetchall()
-        places = [Place(key, pack, *row[2:]) for row in rows if (pack := self._numbered.get(row[1]))]
+        places = [BlobLocation(key, pack, *row[2:]) for row in rows if (pack := self._numbered.get(row[1]))]
         return places if len(places) <= 1 else sorted(places, key=_rank)
 
-    def locate_usable(self, blob_ids: Sequence[str]) -> dict[str, Place]:
+    def locate_usable(self, blob_ids: Sequence[str]) -> dict[str, BlobLocation]:
         """Return the location in a usable pack of each of these data blobs that has one."""
         row = "printf('[%d,%d,%d,%d,%d]', n, pack, offset, length, size)"
         query, keys = f"{_WITH_KEYS} SELECT group_concat({row}) FROM {_COPIES}", join_data_keys(blob_ids)
         with self._lock:
             ((rows,),) = self._database.execute(query, {"keys": keys})
         return {
-            blob_ids[n]: Place(make_key("data", blob_ids[n]), pack, offset, length, size)
+            blob_ids[n]: BlobLocation(make_key("data", blob_ids[n]), pack, offset, length, size)
             for n, number, offset, length, size in msgspec.json.decode(f"[{rows or ''}]")
             if (pack := self._numbered.get(number)) and pack.is_usable
         }
@@ -300,8 +300,8 @@ class Index:
         with self._lock:
             return self._database.execute(statement, {"keys": b"".join(keys)}).rowcount > 0
 
-    def survey(self) -> Survey:
-        found = Survey()
+    def survey(self) -> BlobUsage:
+        found = BlobUsage()
         with self._lock:
             counted = set[int]()
             totals = self._database.execute(_TOTALS).fetchall()
@@ -311,7 +311,7 @@ class Index:
                     counted.add(number)
             if len(counted) == len(totals):
                 return found
-            for key, number in self._database.execute(f"SELECT key, pack FROM ({_SURVEY})"):
+            for key, number in self._database.execute(f"SELECT key, pack FROM ({_NEEDED_BLOBS})"):
                 if number in counted:
                     continue
                 if places := self.locate(key):

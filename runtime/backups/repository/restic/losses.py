@@ -28,10 +28,10 @@ async def map_losses(blobs: Blobs, roots: Collection[str]) -> dict[str, frozense
     readable = set[bytes]()
     for batch in split_batches(each for each in survey.endangered if each.exists and not each.pack.is_sound):
         readable.update(await blobs.read(batch, is_sealed=True))
-    return await run_blocking(_attribute, blobs, roots, readable)
+    return await run_blocking(_attribute_losses, blobs, roots, readable)
 
 
-def _attribute(blobs: Blobs, roots: Collection[str], readable: set[bytes]) -> dict[str, frozenset[str]]:
+def _attribute_losses(blobs: Blobs, roots: Collection[str], readable: set[bytes]) -> dict[str, frozenset[str]]:
     """Map each root tree to the damaged packs that it needs.
 
     Each tree is visited once, in post-order. The walk is iterative, because directories may be nested too deeply for

@@ -13,7 +13,7 @@ from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.restic.blobs import Blobs
 from runtime.backups.repository.restic.crypto import Corrupt
-from runtime.backups.repository.restic.index import Pack, Survey, run_blocking
+from runtime.backups.repository.restic.index import BlobUsage, Pack, run_blocking
 from runtime.backups.repository.restic.packs import PACK_BYTES, IndexFile, PackList, make_key
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS, run_each
 from runtime.volumes.backups.retries import tolerate_refusal
@@ -22,7 +22,7 @@ from runtime.volumes.backups.store import ObjectMissing, StoreError
 MAX_SMALL_PACKS = 20
 """Above this number, small packs are merged. Each backup adds some, and each one costs a restore an extra request."""
 _SMALL_BYTES = PACK_BYTES // 4
-_REPACKED_AT_ONCE = 64
+_REPACK_BATCH_SIZE = 64
 """The number of packs to repack in one batch. This bounds the space that a prune needs before it frees any."""
 
 
@@ -94,8 +94,8 @@ class Pruner:
         packs = [each for each in packs if each not in spared]
         await self._remove([each for each in packs if not survey.weights[each]])
         wasteful = _choose_repacked([each for each in packs if survey.weights[each]], survey)
-        for start in range(0, len(wasteful), _REPACKED_AT_ONCE):
-            await self._repack(wasteful[start : start + _REPACKED_AT_ONCE])
+        for start in range(0, len(wasteful), _REPACK_BATCH_SIZE):
+            await self._repack(wasteful[start : start + _REPACK_BATCH_SIZE])
         with tolerate_refusal(str(self._store)):
             await self._hide_damaged_copies()
 
@@ -134,7 +134,7 @@ class Pruner:
             except ObjectMissing:
                 return
             except Corrupt:
-                await blobs.note_damage(INDEX, name)
+                await blobs.record_damage(INDEX, name)
                 return
             complete = file.complete or file.packs
             narrowed = [left for listed in complete if (left := await run_blocking(narrow, listed)).blobs]
@@ -200,7 +200,7 @@ class Pruner:
         if survey.endangered:
             await self._delete(marked, await blobs.secure(""))
 
-    async def _delete(self, marked: set[str], survey: Survey) -> None:
+    async def _delete(self, marked: set[str], survey: BlobUsage) -> None:
         blobs, store = self._blobs, self._store
         if problem := await store.explain_lock(exclusive_only=False):
             raise StoreError(problem)
@@ -234,7 +234,7 @@ def _list_snapshots(points: Iterable[RecoveryPoint]) -> set[str]:
     return {name for point in points for name in point.snapshots}
 
 
-def _choose_repacked(packs: Sequence[Pack], survey: Survey) -> list[Pack]:
+def _choose_repacked(packs: Sequence[Pack], survey: BlobUsage) -> list[Pack]:
     chosen = [each for each in packs if 2 * survey.weights[each] < each.weight]
     for is_tree in (False, True):
         small = [each for each in packs if each.is_tree == is_tree and each.size_bytes < _SMALL_BYTES]

@@ -19,12 +19,12 @@ from consensus.model.recovery_point import StoredData
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.restic.blobs import BATCH_BYTES, Blobs
 from runtime.backups.repository.restic.crypto import Corrupt
-from runtime.backups.repository.restic.index import Pack, Place, run_blocking
+from runtime.backups.repository.restic.index import BlobLocation, Pack, run_blocking
 from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, identify_zeros, make_key
 from runtime.backups.repository.restic.store import DATA, run_each
 from runtime.backups.repository.restic.trees import FORMATS, Node, split_nodes, unquote_name
 from runtime.volumes import tar_writer
-from runtime.volumes.archive import PIECE_BYTES
+from runtime.volumes.archive import CHUNK_BYTES
 from runtime.volumes.backups.store import ObjectMissing, StoreError
 from runtime.volumes.file_headers import encode_file_headers
 from runtime.waiting import open_plain_nursery
@@ -39,7 +39,7 @@ class Chunk(NamedTuple):
 
     at: int
     size: int
-    place: Place | None = None
+    place: BlobLocation | None = None
     is_hole: bool = False
 
 
@@ -126,7 +126,7 @@ def _list_causes(blobs: Blobs) -> str:
     return causes[0] + (f" (and {len(causes) - 1} more)" if len(causes) > 1 else "")
 
 
-def _list_chunks(blobs: Blobs, node: Node, located: Mapping[str, Place]) -> list[Chunk]:
+def _list_chunks(blobs: Blobs, node: Node, located: Mapping[str, BlobLocation]) -> list[Chunk]:
     """Return the chunks of a file. Blobs that are not in `located` are looked up individually."""
     chunks, at = list[Chunk](), 0
     for blob_id in node.content or ():
@@ -142,13 +142,13 @@ def _list_chunks(blobs: Blobs, node: Node, located: Mapping[str, Place]) -> list
     return chunks if at == node.size else [*chunks, Chunk(at, node.size - at)]
 
 
-def _locate_contents(blobs: Blobs, nodes: Iterable[Node]) -> dict[str, Place]:
+def _locate_contents(blobs: Blobs, nodes: Iterable[Node]) -> dict[str, BlobLocation]:
     return blobs.index.locate_usable([each for node in nodes for each in node.content or ()])
 
 
 def measure_file(blobs: Blobs, node: Node) -> int:
     """Return how many bytes restoring a file writes. A small file counts in full, which avoids an index lookup."""
-    if node.size < tar_writer.LEAST_HOLES_BYTES:
+    if node.size < tar_writer.MIN_HOLE_BYTES:
         return node.size
     return sum(each.size for each in _list_chunks(blobs, node, _locate_contents(blobs, [node])) if each.place)
 
@@ -219,7 +219,7 @@ async def check_files(blobs: Blobs, snapshots: Mapping[str, StoredData]) -> None
         try:
             await blobs.read_header(pack.id, pack.size_bytes)
         except (Corrupt, ObjectMissing):
-            await blobs.note_damage(DATA, pack.id)
+            await blobs.record_damage(DATA, pack.id)
 
     await run_each(check_header, (await run_blocking(blobs.index.survey)).weights)
     if blobs.damaged:
@@ -249,7 +249,7 @@ class _Batch:
     """A batch of items whose blobs are downloaded together. An empty batch marks the end."""
 
     items: list[Entry | Chunk] = field(default_factory=list)
-    found: dict[bytes, tuple[Place, bytes]] = field(default_factory=dict)
+    found: dict[bytes, tuple[BlobLocation, bytes]] = field(default_factory=dict)
     failure: StoreError | None = None
     is_read: trio.Event = field(default_factory=trio.Event)
 
@@ -327,7 +327,7 @@ def _fill_in(chunk: Chunk, data: bytes) -> Iterator[bytes]:
     if data:
         yield data
     else:
-        yield from (bytes(min(PIECE_BYTES, chunk.size - at)) for at in range(0, chunk.size, PIECE_BYTES))
+        yield from (bytes(min(CHUNK_BYTES, chunk.size - at)) for at in range(0, chunk.size, CHUNK_BYTES))
 
 
 def encode_dump(items: Iterable[Item]) -> Iterator[bytes]:
@@ -341,7 +341,7 @@ def encode_dump(items: Iterable[Item]) -> Iterator[bytes]:
 
 def encode_tar(items: Iterable[Item]) -> Iterator[bytes]:
     """Yield the items as a tar archive, identical to the one that `tar_writer` would have written."""
-    padding, parts, number = 0, tar_writer.Parts(), 0
+    padding, parts, number = 0, tar_writer.DataRegions(), 0
     for item, data in items:
         if isinstance(item, Chunk):
             if not (item.is_hole and parts):
@@ -355,14 +355,14 @@ def encode_tar(items: Iterable[Item]) -> Iterator[bytes]:
     yield bytes(padding + 2 * tarfile.BLOCKSIZE)
 
 
-def _find_sparse_parts(entry: Entry) -> tar_writer.Parts:
-    if sum(each.size for each in entry.chunks if each.is_hole) < tar_writer.LEAST_HOLES_BYTES:
+def _find_sparse_parts(entry: Entry) -> tar_writer.DataRegions:
+    if sum(each.size for each in entry.chunks if each.is_hole) < tar_writer.MIN_HOLE_BYTES:
         return []
     runs = (list(chunks) for is_hole, chunks in groupby(entry.chunks, lambda each: each.is_hole) if not is_hole)
     return [*((run[0].at, sum(each.size for each in run)) for run in runs), (entry.node.size, 0)]
 
 
-def _encode_headers(entry: Entry, parts: tar_writer.Parts, number: int) -> bytes:
+def _encode_headers(entry: Entry, parts: tar_writer.DataRegions, number: int) -> bytes:
     node = entry.node
     numbers = node.permissions, node.uid, node.gid
     is_plain = node.type == "file" and not entry.first and not parts and not node.extended_attributes

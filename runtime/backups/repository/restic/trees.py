@@ -19,7 +19,7 @@ import zstandard
 from msgspec import Meta, Struct
 
 from runtime.backups.repository.restic.crypto import Corrupt, Id
-from runtime.volumes.thread_streams import open_pieces
+from runtime.volumes.thread_streams import open_chunks
 
 T = TypeVar("T")
 VOLUME, DUMP = "volume", "dump"
@@ -214,7 +214,7 @@ class TreeBuilder:
 
 def decode_tree(pieces: Iterable[bytes]) -> Iterator[Node]:
     """Yield the nodes of a tree from its plaintext chunks. Raises Corrupt."""
-    plain = open_pieces(pieces)
+    plain = open_chunks(pieces)
     try:
         if (first := plain.readline()) != _START:
             # This tree was written by restic itself.

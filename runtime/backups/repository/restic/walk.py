@@ -30,7 +30,7 @@ from runtime.backups.repository.restic.trees import (
     split_nodes,
     unquote_name,
 )
-from runtime.volumes.tar_writer import FileReader, TreeWalker, find_parts, is_sparse
+from runtime.volumes.tar_writer import FileReader, TreeWalker, find_data_regions, is_sparse
 
 BLOCK_BYTES, PAGED_BLOCK_BYTES = 1 << 20, 32 << 10
 _MAX_BLOCKS = 1 << 16
@@ -287,7 +287,7 @@ class DirectoryWriter(TreeWalker):
         self._folders[-1].tree.add(node)
 
     def _read_file(self, name: str, descriptor: int, status: os.stat_result) -> list[str]:
-        parts, has_holes = find_parts(descriptor, status) or [(0, status.st_size)], is_sparse(status)
+        parts, has_holes = find_data_regions(descriptor, status) or [(0, status.st_size)], is_sparse(status)
         file, content, at = FileReader(descriptor), list[str](), 0
         block_bytes, is_recent = choose_block_bytes(status.st_size, file), status.st_ctime >= self._settled_s
         span_bytes = max(block_bytes, BLOCK_BYTES)

@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from api.deploy_engine.unresolved import find_unresolved
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import DesiredObjects
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import Project, load
 from api.formats.compose.loader.local_files import embed_local_files
@@ -96,13 +96,13 @@ def read(text: str, variables: Mapping[str, str], secret_values: Mapping[str, st
     )
 
 
-def translate(text: str, value: str, *, is_secret: bool) -> Wanted:
+def translate(text: str, value: str, *, is_secret: bool) -> DesiredObjects:
     project = embed_local_files(read(text, {"V": REFERENCE if is_secret else value}), FOLDER)
     document = json.loads(json.dumps(project.deployed_document))
     return translate_stack(State(cluster=CLUSTER), document, "shop", secret_values={"V": value} if is_secret else {})
 
 
-def describe(wanted: Wanted, value: str) -> Any:
+def describe(wanted: DesiredObjects, value: str) -> Any:
     """Return the objects as containers get them."""
     text = msgspec.json.encode([wanted.apps, wanted.jobs, wanted.volumes, wanted.secrets, wanted.configs]).decode()
     return json.loads(text.replace(REFERENCE, json.dumps(value)[1:-1])), sorted(wanted.external), wanted.refusals

@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from api.formats.compose.url_patterns import ANY_REST, Unreadable, UrlPattern
+from api.formats.compose.url_patterns import ANY_SUFFIX, Unreadable, UrlPattern
 from consensus.model.expansion import limit_document
 
 SCHEMES = ("^https?://", "^(https?)://", "^(http|https)://", "https://", "^http://", "^https?:\\/\\/")
@@ -49,12 +49,12 @@ def test_an_answer_for_all_paths_holds_for_each():
         expected = {rest: substitute_by_re(regex, start + rest, replacement) for rest in RESTS}
         assert {rest: substitute(regex, start + rest, replacement) for rest in RESTS} == expected, regex
         try:
-            general = substitute(regex, start + ANY_REST, replacement)
+            general = substitute(regex, start + ANY_SUFFIX, replacement)
         except Unreadable:
             outcomes["undecided"] += 1
             continue
         outcomes["unmatched" if general is None else "matched"] += 1
-        assert {rest: general and general.replace(ANY_REST, rest) for rest in RESTS} == expected, regex
+        assert {rest: general and general.replace(ANY_SUFFIX, rest) for rest in RESTS} == expected, regex
     assert min(outcomes[each] for each in ("undecided", "unmatched", "matched")) > 100
 
 

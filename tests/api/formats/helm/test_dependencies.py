@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from api.formats.helm.charts.chart import read_archive
-from api.formats.helm.charts.dependencies import complete
+from api.formats.helm.charts.dependencies import add_missing_subcharts
 from api.formats.helm.charts.folder import pack_folder, read_files
 from api.formats.helm.charts.model import ChartError, ChartRepository
 
@@ -48,10 +48,10 @@ async def test_missing_subcharts_come_from_their_repositories(tmp_path: Path) ->
     def repository_at(place: str) -> ChartRepository | None:
         return ChartRepository(url="oci://ours.test/charts" if place == "@ours" else place)
 
-    packed = await complete(pack_folder(folder), repository_at, fetch)
+    packed = await add_missing_subcharts(pack_folder(folder), repository_at, fetch)
     assert asked == [("https://charts.test/stable", "cache", "1.0.5"), ("oci://ours.test/charts", "db", "2.x")]
     assert {each.name for each in read_archive(packed).subcharts} == {"cache", "db", "local"}
-    assert await complete(packed, repository_at, fetch) == packed
+    assert await add_missing_subcharts(packed, repository_at, fetch) == packed
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ async def test_subcharts_without_a_repository(tmp_path: Path, place: str, messag
     text = f"{{apiVersion: v2, name: a, version: 1.0.0, dependencies: [{{name: db, repository: '{place}'}}]}}"
     packed = pack_folder(written(tmp_path / "a", {"Chart.yaml": text}))
     with pytest.raises(ChartError) as caught:
-        await complete(packed, lambda _: None, None)  # type: ignore[arg-type]
+        await add_missing_subcharts(packed, lambda _: None, None)  # type: ignore[arg-type]
     assert message in str(caught.value)
 
 

@@ -12,9 +12,9 @@ import pytest
 
 from api.formats.helm.charts.index import find_entries
 from api.formats.helm.charts.model import ChartError, ChartRepository
-from api.formats.helm.charts.repository import Source, fetch
+from api.formats.helm.charts.repository import RepositoryClient, fetch
 from api.formats.helm.charts.service import HelmCharts
-from runtime.engine.registry_login import NoLogins, RegistryLogin, best_place
+from runtime.engine.registry_login import NoLogins, RegistryLogin, find_longest_prefix
 from runtime.user_urls import UserUrls
 from tests.support.docker_registry import DockerRegistry
 from tests.support.hosted_registries import ALL, BASIC, LOGIN, Acr, DockerHub
@@ -105,14 +105,14 @@ class Logins:
     async def login_for(self, image: str, namespace: str) -> RegistryLogin | None:
         if namespace != "shop":
             return None
-        assert best_place(image, [f"{self._host}/team/web"])
+        assert find_longest_prefix(image, [f"{self._host}/team/web"])
         return RegistryLogin(place=self._host, username="ann", password=self._password, source="secret 'x'")
 
 
 async def ask(handler, url, chart, version="", *, logins=None, **settings):
     repository = ChartRepository(url=url, **settings)
     async with httpx2.AsyncClient(transport=httpx2.MockTransport(handler), follow_redirects=True) as client:
-        source = Source(client, repository, logins or NoLogins())
+        source = RepositoryClient(client, repository, logins or NoLogins())
         if repository.is_oci:
             return await source.fetch_from_registry(repository, chart, version)
         return await source.fetch_from_index(chart, version)

@@ -70,7 +70,7 @@ def test_a_request_for_votes_is_sent_once_the_term_is_durable(bench):
 def test_a_vote_counts_once(bench):
     """Stock PySyncObj counts answers instead of voters."""
     bench.core.voter_history.append(1, ["a", "b", "c", "d", "e"])
-    bench.core.follow_voters()
+    bench.core.sync_voters()
     bench.tick(2.0)
     for voter in "bc":
         bench.receive(voter, "pre_vote_answer", term=1, granted=True, current=0)
@@ -92,7 +92,7 @@ def test_a_learner_votes_but_never_campaigns(bench):
     """A new voter may not know of its promotion yet, but the cluster may need its vote."""
     bench.core.voter_history.append(2, ["b", "c"])
     bench.core.committed_voters_index = 2
-    bench.core.follow_voters()
+    bench.core.sync_voters()
     bench.tick(10.0)
     assert not bench.take("pre_vote")
     bench.receive("c", "request_vote", term=1, transfer=False, **LAST)

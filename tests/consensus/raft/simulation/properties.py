@@ -56,7 +56,7 @@ class Properties:
         must(self.digests.setdefault(index, after) == after, f"the state of {node} at {index} differs")
         return after
 
-    def look(self, node: SimulatedNode) -> None:
+    def check_once(self, node: SimulatedNode) -> None:
         """After every step of a node."""
         core, journal = node.core, node.core.journal
         term = core.raftCurrentTerm

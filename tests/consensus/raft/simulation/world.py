@@ -84,7 +84,7 @@ class World:
             self.steps += 1
             node.core._onTick()
             node.begin_flush()
-            self.properties.look(node)
+            self.properties.check_once(node)
 
     def tick(self, node: SimulatedNode, run: int) -> None:
         if node.up and node.run == run:

@@ -97,7 +97,7 @@ class Account(Server):
 
 
 class HetznerAccount(Account):
-    provider_type, fault, driver = "hetzner", staticmethod(hetzner.fault), hetzner.Hetzner
+    provider_type, fault, driver = "hetzner", staticmethod(hetzner.parse_fault), hetzner.Hetzner
 
     def __init__(self) -> None:
         super().__init__(
@@ -147,7 +147,7 @@ class HetznerAccount(Account):
 
 
 class DigitalOceanAccount(Account):
-    provider_type, fault, driver = "digitalocean", staticmethod(digitalocean.fault), digitalocean.DigitalOcean
+    provider_type, fault, driver = "digitalocean", staticmethod(digitalocean.parse_fault), digitalocean.DigitalOcean
 
     def __init__(self) -> None:
         super().__init__(
@@ -208,7 +208,7 @@ class DigitalOceanAccount(Account):
 class AwsAccount(Account):
     """A machine has only its private address, and loses its Elastic IP when it gets another."""
 
-    provider_type, fault, driver = "aws", staticmethod(aws.fault), aws.Ec2
+    provider_type, fault, driver = "aws", staticmethod(aws.parse_fault), aws.Ec2
 
     def __init__(self) -> None:
         super().__init__({"POST /": self._answer})

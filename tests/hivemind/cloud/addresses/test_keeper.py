@@ -22,9 +22,9 @@ from consensus.model.node import NodeStatus
 from consensus.queries.drain import measure_drain_progress
 from consensus.replica.proposer import Committed
 from hivemind.cloud.addresses.hosts import NodeReport
-from hivemind.cloud.addresses.keeper import LAST_PAUSE_S, LAST_RETRY_S, AddressKeeper
-from hivemind.cloud.addresses.plan import RESTART_S
-from hivemind.cloud.guarded import GuardedAddresses
+from hivemind.cloud.addresses.keeper import MAX_PAUSE_S, MAX_RETRY_PAUSE_S, AddressController
+from hivemind.cloud.addresses.plan import RESTART_GRACE_S
+from hivemind.cloud.guarded import ErrorTranslatingAddressDriver
 from runtime.container_access import NodeUnreachable
 from tests.consensus.making import Feed, facts
 from tests.hivemind.cloud.addresses.accounts import (
@@ -57,14 +57,14 @@ class World:
         provider = add_provider(self.feed, "cloud", account.provider_type)
         self.silent: set[str] = set()
         self.problems: dict[str, str] = {}
-        self._driver = GuardedAddresses("cloud", account.driver(provider, api))
+        self._driver = ErrorTranslatingAddressDriver("cloud", account.driver(provider, api))
 
     async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> Committed:
         await trio.sleep(0.01)
         return Committed(self.feed.fsm.index, self.feed(command, time_s=trio.current_time()))
 
-    def make_keeper(self) -> AddressKeeper:
-        async def driver(provider: CloudProvider) -> GuardedAddresses:
+    def make_keeper(self) -> AddressController:
+        async def driver(provider: CloudProvider) -> ErrorTranslatingAddressDriver:
             return self._driver
 
         async def ask(node_id: str, address: str) -> NodeReport:
@@ -73,7 +73,7 @@ class World:
                 raise NodeUnreachable(node_id)
             return NodeReport(**self.account.describe_node(int(node_id[1])), problem=self.problems.get(node_id, ""))
 
-        return AddressKeeper(self.feed.fsm, self, Leadership(), driver, ask=ask, now_s=trio.current_time)
+        return AddressController(self.feed.fsm, self, Leadership(), driver, ask=ask, now_s=trio.current_time)
 
     @asynccontextmanager
     async def lead(self) -> AsyncIterator[None]:
@@ -180,7 +180,7 @@ async def test_only_a_long_restart_moves_the_address(world: World, autojump_cloc
     async with world.lead():
         await trio.sleep(1000)
         world.set_status("n1", NodeStatus.RESTARTING)
-        await trio.sleep(RESTART_S - 1)
+        await trio.sleep(RESTART_GRACE_S - 1)
         assert len(world.account.orders) == 1
         await trio.sleep(MOVED_S)
         assert world.locate() == 2
@@ -235,7 +235,7 @@ async def test_a_new_leader_ends_the_move_of_the_last(
     was_ordered = bool(world.account.orders)
     world.silent.clear()
     async with world.lead():
-        await trio.sleep(LAST_RETRY_S)
+        await trio.sleep(MAX_RETRY_PAUSE_S)
         assert world.locate() == (2 if was_ordered else 1)
     assert len({number for _, number in world.account.orders}) == 1
     assert world.alert is None
@@ -259,7 +259,7 @@ async def test_a_node_that_cannot_add_the_address_loses_it(world: World, autojum
         assert world.alert is not None
         assert (world.alert.severity, world.alert.message.count("cannot add it")) == (Severity.CRITICAL, 3)
         del world.problems["n3"]
-        await trio.sleep(LAST_RETRY_S + MOVED_S)
+        await trio.sleep(MAX_RETRY_PAUSE_S + MOVED_S)
         assert world.locate() == 3
 
 
@@ -267,14 +267,14 @@ async def test_a_refused_login_is_an_alert_until_it_works_again(world: World, au
     world.create()
     async with world.lead():
         world.account.outage = httpx2.Response(401, text="bad token")
-        await trio.sleep(LAST_PAUSE_S)
+        await trio.sleep(MAX_PAUSE_S)
         assert world.alert is not None
         assert (world.alert.severity, "bad token" in world.alert.message) == (Severity.WARNING, True)
         world.set_status("n1", NodeStatus.LOST)
         await trio.sleep(1000)
         assert (world.alert.severity, world.locate()) == (Severity.CRITICAL, 1)
         world.account.outage = None
-        await trio.sleep(LAST_RETRY_S + MOVED_S)
+        await trio.sleep(MAX_RETRY_PAUSE_S + MOVED_S)
         assert (world.locate(), world.alert) == (2, None)
 
 
@@ -314,7 +314,7 @@ async def test_an_address_that_a_person_gave_to_another_machine_stays_while_that
         assert world.alert is not None
         assert (world.locate(), "assigned to m9" in world.alert.message) == (STRANGER, True)
         world.account.machines[STRANGER].is_running = False
-        await trio.sleep(LAST_RETRY_S + MOVED_S)
+        await trio.sleep(MAX_RETRY_PAUSE_S + MOVED_S)
         assert (world.locate(), world.alert) == (1, None)
 
 
@@ -425,6 +425,6 @@ async def test_after_any_faults_the_addresses_settle_at_fit_nodes(
         if node.holds_tasks != (node.id != "n1"):
             world.set_status(node.id, NodeStatus.LOST if node.holds_tasks else NodeStatus.READY)
     async with world.lead():
-        await trio.sleep(LAST_PAUSE_S)
+        await trio.sleep(MAX_PAUSE_S)
         assert {world.locate(), world.locate(SECOND)} <= {2, 3}
     assert all(alert.severity is Severity.WARNING for alert in world.feed.state.alerts.values() if alert.kind)

@@ -15,7 +15,7 @@ import trio
 
 from consensus import commands as c
 from consensus.model.address import FloatingAddress
-from hivemind.cloud.addresses.links import AddressLinks
+from hivemind.cloud.addresses.links import LocalAddresses
 from tests.consensus.making import Feed
 from tests.hivemind.cloud.addresses.accounts import ADDRESS, IPV6, SECOND, add_provider
 from tests.runtime.network.conftest import own_network  # noqa: F401
@@ -44,14 +44,14 @@ class Node:
         self.feed.accepted(c.CreateAddress(FloatingAddress(address=address, provider=provider, **more)))
 
     @asynccontextmanager
-    async def run(self, *, has_leader: bool = True, bind: str = "0.0.0.0") -> AsyncIterator[AddressLinks]:
+    async def run(self, *, has_leader: bool = True, bind: str = "0.0.0.0") -> AsyncIterator[LocalAddresses]:
         waits = trio.Event()
 
         async def caught_up() -> None:
             waits.set()
             await trio.sleep(0 if has_leader else float("inf"))
 
-        links = AddressLinks("n1", self.feed.fsm, self.record, bind, caught_up)
+        links = LocalAddresses("n1", self.feed.fsm, self.record, bind, caught_up)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(links.run)
             await waits.wait()
@@ -157,7 +157,7 @@ async def test_routed_packets_are_answered_and_the_address_is_no_source(
 
 @pytest.mark.usefixtures("own_network")
 async def test_an_address_that_a_network_manager_removes_comes_back(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("hivemind.cloud.addresses.links.LOOK_S", 0.05)
+    monkeypatch.setattr("hivemind.cloud.addresses.links.POLL_INTERVAL_S", 0.05)
     node = Node(tmp_path)
     node.create(ADDRESS)
     async with node.run():

@@ -18,16 +18,16 @@ from consensus.model.job import JobSpec
 from consensus.model.node import NodeStatus
 from consensus.model.node_pool import NodePool
 from consensus.model.volume import Volume
-from consensus.queries.machine_order import make_machine_order
+from consensus.queries.machine_order import make_machine_request
 from hivemind.cloud.pools import trials
-from hivemind.cloud.pools.plan import Known, Memory, Plan, make_plan
+from hivemind.cloud.pools.plan import Plan, PlannerInputs, PlannerMemory, make_plan
 from hivemind.orchestrator import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, facts, running, spec
 
 TYPE = InstanceType(name="small", cpu_cores=4, memory_bytes=8 << 30, hourly_price=0.1, currency="EUR")
 POOL = NodePool(name="workers", max=5, provider="cloud", instance_type="small")
-KNOWN = Known(types={("cloud", "small"): TYPE}, voters=["n1"])
+KNOWN = PlannerInputs(types={("cloud", "small"): TYPE}, voters=["n1"])
 
 
 class World:
@@ -40,7 +40,7 @@ class World:
             c.CreateCloudProvider(CloudProvider(name="cloud", provider_type="aws", region="r")), c.CreateNodePool(pool)
         )
         self.now_s = 5000.0
-        self.memory = Memory()
+        self.memory = PlannerMemory()
         self.ordered = 0
 
     @property
@@ -59,7 +59,7 @@ class World:
             self.do(c.ReportTasks(task.node_id, [c.TaskReport(task.id, running())]))
         self.now_s += 30
 
-    def plan(self, known: Known = KNOWN) -> Plan:
+    def plan(self, known: PlannerInputs = KNOWN) -> Plan:
         plan = make_plan(self.state, known, self.memory, self.now_s)
         self.memory = plan.memory
         return plan
@@ -77,7 +77,7 @@ class World:
         name = f"{pool}-{self.ordered}"
         fields: Any = {"operation": f"op{self.ordered}", "key": b"key", "now_s": self.now_s, "scheme": "http"}
         row = self.state.node_pools[pool]
-        self.do(make_machine_order(self.state, name, row.machine_spec, pool=pool, **fields))
+        self.do(make_machine_request(self.state, name, row.machine_spec, pool=pool, **fields))
         machine = self.state.cloud_machines[name]
         report = c.ReportCloudMachine(
             name=name, operation=machine.operation, phase=MachinePhase.CREATED, instance_id=f"i-{name}"
@@ -168,7 +168,7 @@ def test_a_provider_that_does_not_answer_is_reported() -> None:
     machine = world.state.cloud_machines[name]
     waits = replace(machine, phase=MachinePhase.PENDING, message="AWS does not respond")
     state = replace(world.state, cloud_machines=world.state.cloud_machines.set(name, waits))
-    plan = make_plan(state, KNOWN, Memory(), world.now_s)
+    plan = make_plan(state, KNOWN, PlannerMemory(), world.now_s)
     assert not plan.creations
     assert world.message(plan) == f"machine {name} is not created yet: AWS does not respond"
     assert any(isinstance(each, c.RaiseAlert) for each in plan.commands)
@@ -230,7 +230,7 @@ def test_a_lost_machine_with_data_is_kept_and_reported() -> None:
     name = world.order("workers")
     world.do(c.CreateVolume(Volume(name="db", created_at_s=0.0, node_id=name)))
     world.do(c.SetNodeStatus(name, NodeStatus.READY, NodeStatus.LOST))
-    world.now_s += trials.GIVE_UP_S
+    world.now_s += trials.LOST_NODE_TIMEOUT_S
     plan = world.plan()
     assert not world.removed(plan)
     assert f"machine {name} is lost, and not replaced, because it has the data of volume db" in world.message(plan)
@@ -249,7 +249,7 @@ def test_a_pool_gives_up_only_machines_without_data(fate: str, data: str) -> Non
         world.do(c.PushImage(namespace="default", image="web:1", version=version))
     world.do(c.SetNodeStatus(name, NodeStatus.READY, NodeStatus.LOST) if fate == "lost" else c.RemoveNode(name))
     world.plan()
-    world.now_s += trials.GIVE_UP_S
+    world.now_s += trials.LOST_NODE_TIMEOUT_S
     plan = world.plan()
     forced = [each.force for each in plan.commands if isinstance(each, c.DeleteCloudMachine)]
     assert forced == ([] if data else [False])

@@ -17,7 +17,7 @@ from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.outcomes import Recorded, Refusal
 from hivemind.orchestrator import placement, replicas, rolling, rollout
-from hivemind.orchestrator.scheduler.impossible import why_impossible
+from hivemind.orchestrator.scheduler.impossible import explain_unschedulable
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from runtime.engine.emulation import emulated_architectures
 from tests.consensus.making import Feed, facts, running, spec
@@ -88,7 +88,7 @@ def test_an_image_for_other_architectures_waits_with_a_message() -> None:
     words = "no node fits: 2 nodes of another architecture than the image's (ppc64le, s390x)"
     assert (task.node_id, task.placement_message) == (None, words)
     app = feed.state.apps["web"]
-    assert why_impossible(feed.state, app, app.revision) == words
+    assert explain_unschedulable(feed.state, app, app.revision) == words
 
 
 def test_an_image_that_one_node_cannot_run_moves_to_others() -> None:
@@ -180,7 +180,7 @@ def test_demands_beyond_the_largest_node_are_impossible(asked: dict[str, Any], w
     feed = cluster("x86_64", "x86_64")
     feed.accepted(c.DeployApp(spec("web", 1, **asked)))
     app = feed.state.apps["web"]
-    assert why_impossible(feed.state, app, app.revision) == (words and f"no node fits: {words}")
+    assert explain_unschedulable(feed.state, app, app.revision) == (words and f"no node fits: {words}")
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from consensus.commands import Placement
 from consensus.model.affinity import affinity_labels, parse_affinity
 from consensus.model.node import Node, NodeStatus, Taint
 from consensus.model.scheduling import SchedulerSettings
-from consensus.model.workload import Toleration, intolerable
+from consensus.model.workload import Toleration, has_untolerated_taint
 from hivemind.orchestrator.scheduler.affinity import NO_AFFINITY, AffinityMatch
 from hivemind.orchestrator.scheduler.capacity import Reserved
 from hivemind.orchestrator.scheduler.demand import Demand
@@ -57,7 +57,7 @@ class Reference:
         millis = round(demand.cpu * 1000)
         return (
             n.schedulable
-            and not intolerable(n.taints, demand.tolerations, ("NoSchedule", "NoExecute"))
+            and not has_untolerated_taint(n.taints, demand.tolerations, ("NoSchedule", "NoExecute"))
             and all(term.holds(affinity_labels(n)) for term in parse_affinity(demand.node_affinity))
             and all(n.id in self.pinned.get(v, {n.id}) for v in demand.volumes)
             and demand.cpu_limit <= n.facts.cpu_cores
@@ -90,7 +90,11 @@ class Reference:
         """The sort key before the score."""
         mine, label = self.spread.get(task.spread_key, {}), task.demand.spread
         zone = [c for i, c in mine.items() if label and self.zone(self.nodes[i], label) == self.zone(n, label)]
-        return intolerable(n.taints, task.demand.tolerations, ("PreferNoSchedule",)), sum(zone), mine.get(n.id, 0)
+        return (
+            has_untolerated_taint(n.taints, task.demand.tolerations, ("PreferNoSchedule",)),
+            sum(zone),
+            mine.get(n.id, 0),
+        )
 
     @staticmethod
     def zone(n: Node, label: str) -> str:

@@ -70,8 +70,8 @@ def test_only_new_data_waits_for_a_node_with_a_pool(three: Feed) -> None:
     assert "3 nodes without the storage pool that volume b needs" in task.placement_message
     assert task.placement_message.endswith(f"{third}: the kernel has no btrfs)")
 
-    before = placement.basis(three.state)
+    before = placement.select_inputs(three.state)
     three.accepted(c.ReportPool(StoragePoolReport(node_id=second, kind="file")))
-    assert placement.basis(three.state) != before
+    assert placement.select_inputs(three.state) != before
     plan(three)
     assert node_of(three, "b") == second

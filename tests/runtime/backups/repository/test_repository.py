@@ -126,7 +126,7 @@ async def test_an_empty_mount_point_is_an_error(repository, root, tmp_path):
 @pytest.mark.parametrize("seed", range(2))
 async def test_a_random_history_restores_and_leaves_no_garbage(repository, root, monkeypatch, seed):
     monkeypatch.setattr(increment_format, "SETTLED_S", -60)
-    monkeypatch.setattr(files, "MOST_REUSED", 3)
+    monkeypatch.setattr(files, "MAX_REUSED_SOURCES", 3)
     rng, expected = random.Random(seed), {}
     for day in range(1, 21):
         path = root / rng.choice("abcdefgh")

@@ -139,7 +139,7 @@ async def test_a_repository_of_the_last_release_goes_on(repository, root, folder
         assert await restore(repository, point, tmp_path / "copy") == describe_tree(root)
     assert (await repository.prune("shop", ONE, before_s=3 * DAY_S)).points == [old.id]
     assert [each.suffix for each in tmp_path.glob("repository/*/*/data/shop/*")] == [".contents"]
-    await repository.admit_restic(PASSPHRASE)
+    await repository.enable_restic_access(PASSPHRASE)
     assert "no errors" in run_restic(folder, "check")
 
 

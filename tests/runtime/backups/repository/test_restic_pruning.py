@@ -290,7 +290,7 @@ async def test_the_uploads_of_a_failed_backup_stay_for_the_next_one(site, monkey
         with pytest.raises(StoreError):
             await site.back_up("new", 2)
     if end == "full":
-        monkeypatch.setattr(directory_store, "_synced", fill_up)
+        monkeypatch.setattr(directory_store, "_sync_and_tell", fill_up)
     await site.prune(3 + (RESUMABLE_S / DAY_S if end == "too old" else 0))
     if end == "resumed":
         assert (await site.back_up("new", 4)).added_bytes < 500

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from runtime.engine.docker.buildkit import BuildLog
-from runtime.engine.docker.protobuf import MessageInvalid, fields_of
+from runtime.engine.docker.protobuf import MessageInvalid, decode_fields
 
 
 def _varint(number: int) -> bytes:
@@ -65,13 +65,13 @@ def test_the_older_builder_sends_plain_lines() -> None:
 @pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 2**28), st.one_of(st.integers(0, 2**64 - 1), st.binary(max_size=200)))))
 def test_fields_are_read_as_they_were_written(fields: list[tuple[int, int | bytes]]) -> None:
-    assert list(fields_of(_encoded(*fields))) == fields
+    assert list(decode_fields(_encoded(*fields))) == fields
 
 
 @given(st.binary(max_size=40))
 def test_other_data_is_refused_or_read(data: bytes) -> None:
     try:
-        list(fields_of(data))
+        list(decode_fields(data))
     except MessageInvalid:
         return
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from runtime.builds.added_dockerfile import add_dockerfile
-from runtime.builds.staging import Staged
+from runtime.builds.staging import StagedContext
 from runtime.engine.docker.context_files import ContextFiles
 
 TREE = {
@@ -43,8 +43,8 @@ def pack(files: Mapping[str, bytes | str], mode: str = "w") -> bytes:
 async def index(folder: Path, *archives: bytes) -> list[ContextFiles] | None:
     (folder / "staged").write_bytes(b"".join(archives))
     with (folder / "staged").open("rb") as file:
-        assert await Staged(file).text("Dockerfile.inline") in ("FROM scratch", "")
-        return await Staged(file).index(len(archives))
+        assert await StagedContext(file).text("Dockerfile.inline") in ("FROM scratch", "")
+        return await StagedContext(file).index(len(archives))
 
 
 def list_paths(files: ContextFiles) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from runtime.engine.docker.errors import translated, without_socket
+from runtime.engine.docker.errors import translate_docker_errors, without_socket
 from runtime.engine.docker_api import DockerError
 from runtime.engine.errors import EngineBusy, EngineError, EngineUnavailable, InvalidSpec
 
@@ -24,7 +24,7 @@ WITHOUT_CONTAINERD = (
     ],
 )
 def test_an_engine_without_its_containerd_is_unavailable(status: int, message: str, kind: type[EngineError]) -> None:
-    with pytest.raises(kind) as raised, translated({}):
+    with pytest.raises(kind) as raised, translate_docker_errors({}):
         raise DockerError(status, message)
     assert type(raised.value) is kind
 

@@ -11,7 +11,7 @@ from typing import Any, cast
 import pytest
 import trio
 
-from runtime.engine.docker.exec_kill import MARK, SCRIPT, kill_marked
+from runtime.engine.docker.exec_kill import MARKER_VARIABLE, SCRIPT, kill_marked
 
 
 class Command:
@@ -86,5 +86,5 @@ HANG = "sh -c 'echo; exec sleep 1000'"
 def test_the_first_process_gets_no_killed_orphan(shell: str, line: str) -> None:
     if subprocess.run([*ALONE, "true"]).returncode:
         pytest.skip("this needs a namespace for processes")
-    first = [sys.executable, "-I", "-S", "-c", FIRST_PROCESS, SCRIPT, f"{MARK}=m", line, *shell.split()]
+    first = [sys.executable, "-I", "-S", "-c", FIRST_PROCESS, SCRIPT, f"{MARKER_VARIABLE}=m", line, *shell.split()]
     assert subprocess.run([*ALONE, *first], stdout=subprocess.PIPE, text=True, timeout=60, check=True).stdout == ""

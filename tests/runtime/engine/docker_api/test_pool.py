@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from hivemind.client.pinning import API_NAME
 from runtime.engine.docker_api import Docker, DockerConnectionError
-from runtime.engine.docker_api.connection_pool import LONGEST_IDLE_S, MOST_IDLE, ConnectionPool
+from runtime.engine.docker_api.connection_pool import MAX_IDLE_CONNECTIONS, MAX_IDLE_S, ConnectionPool
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream, connect
 from tests.runtime.engine.docker_api.test_raw_body import chunked, pieces
 from tests.support.scripted_stream import ScriptedStream
@@ -117,7 +117,7 @@ async def close_at_the_engine(server: Server, pool: ConnectionPool) -> None:
 
 
 async def let_expire(server: Server, pool: ConnectionPool) -> None:
-    server.now_s += LONGEST_IDLE_S + 1
+    server.now_s += MAX_IDLE_S + 1
 
 
 async def fail_in_the_body(server: Server, pool: ConnectionPool) -> None:
@@ -179,11 +179,11 @@ async def test_an_answer_that_is_closed_twice_leaves_the_next_request_alone(tmp_
 
 async def test_only_some_connections_are_kept(tmp_path: Path) -> None:
     async with serving(tmp_path) as (server, pool):
-        for answer in [await pool.send("GET", "/ok", HOST) for _ in range(MOST_IDLE + 3)]:
+        for answer in [await pool.send("GET", "/ok", HOST) for _ in range(MAX_IDLE_CONNECTIONS + 3)]:
             await answer.read()
-        await server.wait_for_open(MOST_IDLE)
+        await server.wait_for_open(MAX_IDLE_CONNECTIONS)
         await get(pool, "/ok")
-        assert len(server.streams) == MOST_IDLE + 3
+        assert len(server.streams) == MAX_IDLE_CONNECTIONS + 3
 
 
 async def test_a_refusal_is_read_although_the_body_cannot_be_sent(tmp_path: Path) -> None:

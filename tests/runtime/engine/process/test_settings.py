@@ -12,7 +12,7 @@ import trio
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import Ulimit
 from consensus.model.container_values import Device
-from consensus.model.engine_support import process_ignores, process_lacks
+from consensus.model.engine_support import list_ignored_by_process_engine, process_lacks
 from consensus.model.mounts import VolumeMount
 from consensus.model.side_container import SideContainer
 from runtime.engine.base import ContainerPort, ContainerSpec, Mount
@@ -71,14 +71,14 @@ def test_what_it_ignores_is_named() -> None:
         volumes=[VolumeMount(name="v", mount_path="/v", read_only=True)],
         sidecars=[SideContainer(name="s", image="i", args=["a"], stdin_open=True)],
     )
-    assert process_ignores(spec) == (
+    assert list_ignored_by_process_engine(spec) == (
         "cpuset",
         "oom_score_adj",
         "args",
         "volumes[0].read_only",
         "sidecars[0].stdin_open",
     )
-    assert process_ignores(AppSpec(name="web", image="i", args=["a"], init=True)) == ()
+    assert list_ignored_by_process_engine(AppSpec(name="web", image="i", args=["a"], init=True)) == ()
 
 
 async def test_volumes_are_found_by_the_users_name(engine: ProcessEngine, tmp_path: Path) -> None:

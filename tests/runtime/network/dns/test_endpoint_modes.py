@@ -16,7 +16,7 @@ from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.service import GivenEndpoint, ServiceCheck
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.network.dns.clients import Clients
-from runtime.network.dns.records import Forward, answer
+from runtime.network.dns.records import Forward, respond
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.upstream import Upstream
@@ -31,7 +31,7 @@ HEALTHY, STARTING, UNHEALTHY = Health.HEALTHY, Health.STARTING, Health.UNHEALTHY
 def look_up(cluster, name, source):
     """The addresses of each variant of the answer for the container at `source`; None if the name is unknown."""
     clients, query = Clients(cluster.state), dns.message.make_query(name, "A").to_wire()
-    found = answer(cluster.state, frozenset(), query, tcp=True, client=clients.at(cluster.state, source))
+    found = respond(cluster.state, frozenset(), query, tcp=True, client=clients.at(cluster.state, source))
     if isinstance(found, Forward):
         return None
     responses = (dns.message.from_wire(query[:2] + variant) for variant in found.variants)
@@ -137,7 +137,7 @@ async def test_a_container_that_is_reported_late_is_not_denied_its_name(autojump
     async def ask(name):
         query = dns.message.make_query(name, "A").to_wire()
         assert resolver._client_at("10.244.0.9") is None
-        wire = await resolver._complete_answer(query, "10.244.0.9", None, tcp=False)
+        wire = await resolver._complete_response(query, "10.244.0.9", None, tcp=False)
         answers[name] = [rrset[0].address for rrset in dns.message.from_wire(query[:2] + wire).answer]
 
     async with trio.open_nursery() as nursery:

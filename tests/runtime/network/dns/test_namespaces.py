@@ -15,7 +15,7 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.store.state import State
 from runtime.network.dns.clients import Client, Clients
 from runtime.network.dns.names import pointer, targets
-from runtime.network.dns.records import Answer, answer
+from runtime.network.dns.records import Answer, respond
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.upstream import Upstream
@@ -91,7 +91,7 @@ async def test_a_new_container_is_answered_when_its_namespace_is_known(cluster: 
     answers: list[bytes | None] = []
 
     async def ask() -> None:
-        answers.append(await resolver._complete_answer(query, "10.244.0.9", None, tcp=False))
+        answers.append(await resolver._complete_response(query, "10.244.0.9", None, tcp=False))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(ask)
@@ -156,7 +156,7 @@ def test_answers_depend_on_the_clients_namespace(cluster: Feed) -> None:
     query = dns.message.make_query("db", "A")
     addresses = {}
     for namespace in ("default", "shop"):
-        encoded = answer(cluster.state, frozenset(), query.to_wire(), tcp=False, client=Client(namespace))
+        encoded = respond(cluster.state, frozenset(), query.to_wire(), tcp=False, client=Client(namespace))
         assert isinstance(encoded, Answer)
         response = dns.message.from_wire(query.to_wire()[:2] + encoded.variants[0])
         addresses[namespace] = response.answer[0][0].to_text()

@@ -15,7 +15,7 @@ import trio
 
 from consensus import commands as c
 from consensus.model.app_spec import Port
-from runtime.network.dns.cache import ForwardedAnswers
+from runtime.network.dns.cache import ForwardedResponses
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.ttl import aged, ttls
@@ -170,7 +170,7 @@ async def test_that_a_possible_cluster_name_does_not_exist_is_cached_for_seconds
 def test_the_ttls_of_cached_answers_count_down() -> None:
     response = dns.message.make_response(dns.message.make_query("example.com", "A"))
     response.answer.append(dns.rrset.from_text("example.com.", 60, "IN", "A", "198.51.100.7"))
-    kept = ForwardedAnswers()
+    kept = ForwardedResponses()
     kept.put(b"question", response.to_wire(), 100.0)
     for now_s, ttl_s in ((100.0, 60), (120.5, 40), (159.9, 1)):
         found = kept.get(b"question", now_s)

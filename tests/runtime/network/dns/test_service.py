@@ -10,7 +10,7 @@ from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.service import NameService
 from runtime.network.dns.sockets import ResolverSockets
-from runtime.network.dns.standby_keeper import StandbyKeeper
+from runtime.network.dns.standby_keeper import StandbyController
 from runtime.network.dns.upstream import Upstream
 from runtime.network.overlay.plan import OverlayPlan
 from tests.runtime.network.dns.cluster import Cluster
@@ -32,7 +32,7 @@ async def test_containers_get_this_nodes_resolver_unless_its_port_is_taken(
     overlay.plan = plan = replace(overlay.plan, subnet="127.0.55.0/24")
     own, other = "127.0.55.1", "10.244.1.1"
     resolver = Resolver(fsm, dead=frozenset, upstream=Upstream(ResolvConf))
-    standby = StandbyKeeper(fsm, cluster_id="c", node_id="n1", dead=frozenset, identity=folder, path=folder / "s")
+    standby = StandbyController(fsm, cluster_id="c", node_id="n1", dead=frozenset, identity=folder, path=folder / "s")
     with ResolverSockets.bind(own, 0) as taken:
         names = NameService(resolver, standby, trio.sleep_forever, port=taken.address[1])
         assert names.resolvers(plan) == (own, other)

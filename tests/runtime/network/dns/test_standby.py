@@ -26,9 +26,9 @@ from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.service import NameService
 from runtime.network.dns.sockets import MAX_PENDING, PendingQueries, ResolverSockets
-from runtime.network.dns.standby_keeper import StandbyKeeper, end_standby, find_predecessor
+from runtime.network.dns.standby_keeper import StandbyController, end_standby, find_predecessor
 from runtime.network.dns.upstream import Upstream
-from runtime.supervision.containment import current_part
+from runtime.supervision.containment import current_component
 from runtime.supervision.failures import Failures
 from tests.runtime.network.dns.cluster import Cluster
 from tests.runtime.network.dns.test_service import FakeOverlay
@@ -57,14 +57,14 @@ class Node:
     async def daemon(self, fsm: StateMachine, *, cluster_id: str = "c1") -> AsyncIterator[NameService]:
         self.failures = Failures()
         self.resolver = Resolver(fsm, dead=lambda: _NOBODY, upstream=Upstream(ResolvConf))
-        keeper = StandbyKeeper(
+        keeper = StandbyController(
             fsm, cluster_id=cluster_id, node_id="n1", dead=lambda: _NOBODY, identity=self.identity, path=self.path
         )
         names, overlay = NameService(self.resolver, keeper, self.caught_up.wait, port=self.port), FakeOverlay()
         overlay.plan = replace(overlay.plan, subnet="127.0.54.0/24")
 
         async def run() -> None:
-            current_part.set(self.failures.open_part("dns"))
+            current_component.set(self.failures.open_component("dns"))
             await names.run(overlay)
 
         async with trio.open_nursery() as nursery:
@@ -214,7 +214,7 @@ async def test_the_standby_ends_when_nobody_wants_it(node: Node) -> None:
 async def test_the_standby_answers_what_the_daemon_has_left_unanswered(node: Node) -> None:
     cluster, query = Cluster(), dns.message.make_query("web", "A")
     cluster.deploy("web", 1)
-    keeper = StandbyKeeper(
+    keeper = StandbyController(
         cluster.fsm, cluster_id="c1", node_id="n1", dead=lambda: _NOBODY, identity=node.identity, path=node.path
     )
     with (
@@ -262,9 +262,9 @@ async def test_a_container_that_the_last_records_lack_learns_no_names_of_others(
     test_isolation.run(feed, "db", "10.244.0.2", networks=["back"])
     resolver = Resolver(feed.fsm, dead=lambda: _NOBODY, upstream=Upstream(ResolvConf), refuses_unknown=True)
     query = dns.message.make_query("db", "A").to_wire()
-    answer = await resolver._complete_answer(query, "10.244.0.9", resolver._client_at("10.244.0.9"), tcp=False)
+    answer = await resolver._complete_response(query, "10.244.0.9", resolver._client_at("10.244.0.9"), tcp=False)
     assert dns.message.from_wire(query[:2] + answer).rcode() == dns.rcode.SERVFAIL
-    assert await resolver._complete_answer(query[:14], "10.244.0.9", None, tcp=False) is None
+    assert await resolver._complete_response(query[:14], "10.244.0.9", None, tcp=False) is None
 
 
 def test_pending_queries_are_limited_and_an_oversized_one_spills_into_no_other() -> None:

@@ -36,7 +36,7 @@ def _answers(state: State, like: State) -> list[object]:
     queries = [dns.message.make_query(name, "ANY", id=1).to_wire() for name in names]
     clients = {Clients(state).at(state, address) for address in addresses}
     return [
-        (client, records.answer(state, _NOBODY, query, tcp=False, client=client))
+        (client, records.respond(state, _NOBODY, query, tcp=False, client=client))
         for client in sorted(filter(None, clients), key=lambda client: client.key)
         for query in queries
     ]

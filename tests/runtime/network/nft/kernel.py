@@ -13,9 +13,9 @@ from itertools import count
 from pathlib import Path
 
 from runtime.network.namespaces import in_new_network
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.ruleset import changes, replace_table
-from runtime.supervision.containment import current_part
+from runtime.supervision.containment import current_component
 from tests.runtime.network.nft.test_large_rulesets import apply
 
 NODE, GATEWAY = "192.0.2.7", "10.244.0.1"
@@ -135,7 +135,7 @@ class Wiring:
         server.bind(("", port))
         self._servers[NODE, port] = server
 
-    def load(self, compiler: Compiler, *, whole: bool = False) -> None:
+    def load(self, compiler: RulesetCompiler, *, whole: bool = False) -> None:
         """Brings the kernel's tables up to date as the daemon does. Raises if the kernel or nft refuses."""
         wanted = [compiler.ruleset, compiler.ruleset6]
         if whole or not self._in_kernel:
@@ -189,8 +189,8 @@ class _Failures(set):
 def shown_failures() -> Iterator[set[str]]:
     """Runs the block as a part of the daemon, and yields the units that it shows as failing."""
     failures = _Failures()
-    token = current_part.set(failures)
+    token = current_component.set(failures)
     try:
         yield failures
     finally:
-        current_part.reset(token)
+        current_component.reset(token)

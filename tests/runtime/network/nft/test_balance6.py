@@ -17,7 +17,7 @@ from consensus.model.app_spec import Port
 from consensus.model.published_port import PublishedPort
 from runtime.network.namespaces import in_new_network
 from runtime.network.nft import conntrack
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.ruleset import replace_table
 from runtime.network.overlay import firewall
 from runtime.network.overlay.plan import BRIDGE
@@ -57,7 +57,7 @@ def _connect(stack: ExitStack, link: str, address: str, gateway: str, kind: sock
     return opened
 
 
-def _apply(feed: Feed, compiler: Compiler, taken: frozenset[PublishedPort] = frozenset()) -> None:
+def _apply(feed: Feed, compiler: RulesetCompiler, taken: frozenset[PublishedPort] = frozenset()) -> None:
     compiler.update(feed.state, {"dns"}, {}, taken)
     rules = json.dumps({"nftables": replace_table(compiler.ruleset6)})
     subprocess.run(["nft", "-j", "-f", "-"], input=rules, text=True, check=True)
@@ -67,7 +67,7 @@ def _apply(feed: Feed, compiler: Compiler, taken: frozenset[PublishedPort] = fro
 @pytest.mark.parametrize(("count", "address", "strategy"), [(1, None, "round-robin"), (40, NODE, "ip-hash")])
 def test_a_udp_client_that_keeps_its_socket_follows_the_replicas(own_network, count, address, strategy) -> None:
     """It begins at the socket of another program, which keeps the port until it ends."""
-    feed, compiler = overlay_cluster(), Compiler("n1", publishes_ipv6=True)
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1", publishes_ipv6=True)
     add_ipv6(feed)
     ports = [Port(PORT + i, PUBLISHED + i, "udp", host_address=address, mode="host") for i in range(count)]
     feed.accepted(
@@ -100,7 +100,7 @@ def test_a_udp_client_that_keeps_its_socket_follows_the_replicas(own_network, co
 
 
 def test_a_client_passes_a_firewall_and_networks_to_a_replica_that_sees_it(own_network) -> None:
-    feed, compiler = overlay_cluster(), Compiler("n1", publishes_ipv6=True)
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1", publishes_ipv6=True)
     add_ipv6(feed)
     feed.accepted(c.DeployApp(spec("dns", ports=[Port(PORT, PUBLISHED, mode="host")], networks=["back"])))
     (task,) = feed.tasks("dns")

@@ -49,5 +49,5 @@ def test_only_packets_decide(monkeypatch: pytest.MonkeyPatch) -> None:
     assert (socket.if_nameindex(), sh("nft list tables")) == (links, "")
     sh("echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables")
     sh("nft 'add table ip wall; add chain ip wall closed { type filter hook forward priority 0; policy drop; }'")
-    monkeypatch.setattr(bridge_probe, "_LONGEST_S", 0.3)
+    monkeypatch.setattr(bridge_probe, "_TIMEOUT_S", 0.3)
     assert "inconclusive" in bridge_probe.probe("br0")

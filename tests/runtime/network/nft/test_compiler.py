@@ -19,7 +19,7 @@ from consensus.model.service import GivenEndpoint, ServicePort
 from consensus.model.task import TaskState, TaskStatus
 from runtime.network.nft import encoding, match, netlink
 from runtime.network.nft.balance import ADDRESSES, PORTS, LocalOverlay, kernel_can_balance, turns
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.ruleset import TABLE, Command, Ruleset, changes, replace_table
 from runtime.network.overlay.ranges import OwnNetwork
@@ -83,7 +83,7 @@ def summaries(commands: list[Command]) -> list[str]:
 def test_without_policies_only_the_first_packet_of_a_connection_passes_any_chain() -> None:
     feed = overlay_cluster()
     serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080)
-    found = Compiler("n1").update(feed.state, {"web"}, {})
+    found = RulesetCompiler("n1").update(feed.state, {"web"}, {})
     assert found is not None
     # That is what chains of type nat see (nft(8), "chain types").
     assert {chain.hook.kind for chain in found.chains.values() if chain.hook is not None} == {"nat"}
@@ -93,7 +93,7 @@ def test_a_removed_backend_changes_one_chain_per_frontend_and_nothing_else() -> 
     feed = overlay_cluster()
     serve(feed, "web", {"10.244.0.2": "n1", "10.244.1.2": "n2"}, host_port=8080)
     serve(feed, "api", {"10.244.0.3": "n1"})
-    compiler = Compiler("n1")
+    compiler = RulesetCompiler("n1")
     before = compiler.update(feed.state, set(feed.state.apps), {})
     assert before is not None
     address = feed.state.services["web"].virtual_ip
@@ -107,14 +107,14 @@ def test_a_removed_backend_changes_one_chain_per_frontend_and_nothing_else() -> 
         [f"flush chain {chain}", f"add rule {chain}", "flush chain published_tcp_8080", "add rule published_tcp_8080"]
     )
     assert changes(after, after) == []
-    again = Compiler("n1").update(feed.state, set(feed.state.apps), {})
+    again = RulesetCompiler("n1").update(feed.state, set(feed.state.apps), {})
     assert again == after
 
 
 def test_a_published_port_held_by_another_program_is_not_redirected() -> None:
     feed = overlay_cluster()
     serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080)
-    compiler, port = Compiler("n1"), PublishedPort(8080, "tcp")
+    compiler, port = RulesetCompiler("n1"), PublishedPort(8080, "tcp")
     theirs = compiler.update(feed.state, {"web"}, {}, {port})
     assert theirs is not None
     assert not theirs.sets[PORTS].elements
@@ -126,7 +126,7 @@ def test_a_published_port_held_by_another_program_is_not_redirected() -> None:
 
 
 def test_a_port_published_at_one_address_is_redirected_on_the_node_that_has_it() -> None:
-    feed, compiler = overlay_cluster(), Compiler("n1")
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080, host_address="192.0.2.1")
     for name, address in (("local", "127.0.0.1"), ("six", "2001:db8::1")):
         serve(feed, name, {"10.244.0.3": "n1"}, host_port=8080, host_address=address, protocol="udp")
@@ -144,7 +144,7 @@ def test_an_address_that_the_kernel_cannot_balance_goes_to_the_proxy_once_it_lis
     serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080)
     feed.accepted(c.UpdateService(name="web", load_balancing_strategy="least-connections"))
     frontend = ServiceAddress(feed.state.services["web"].virtual_ip, 80, "tcp")
-    compiler = Compiler("n1")
+    compiler = RulesetCompiler("n1")
     unserved = compiler.update(feed.state, {"web"}, {})
     assert unserved is not None
     assert not unserved.sets[ADDRESSES].elements
@@ -159,7 +159,7 @@ def test_an_address_that_the_kernel_cannot_balance_goes_to_the_proxy_once_it_lis
 
 def test_policies_apply_to_both_families() -> None:
     """A rule that allows an IPv4 range allows no IPv6 address."""
-    feed, compiler = overlay_cluster(), Compiler("n1")
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     serve(feed, "web", {"10.244.0.2": "n1"})
     serve(feed, "db", {"10.244.1.3": "n2"})
     compiler.update(feed.state, {"web", "db"}, {})
@@ -177,7 +177,7 @@ def test_policies_apply_to_both_families() -> None:
 
 
 def test_the_machines_own_networks_within_a_range_are_excluded() -> None:
-    feed, compiler = overlay_cluster(), Compiler("n1")
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     own = [OwnNetwork(subnet, "eth0") for subnet in ("10.244.9.0/24", "10.245.7.0/24", "192.168.0.0/16", "10.0.0.0/8")]
     ruleset = compiler.update(feed.state, set(), {}, own_networks=own)
     assert ruleset is not None
@@ -193,7 +193,7 @@ def test_the_machines_own_networks_within_a_range_are_excluded() -> None:
 
 def test_a_node_outside_of_the_overlay_has_no_rules() -> None:
     feed = overlay_cluster()
-    assert Compiler("n9").update(feed.state, set(), {}) is None
+    assert RulesetCompiler("n9").update(feed.state, set(), {}) is None
 
 
 def _apply_by_nft(commands: list[Command]) -> None:
@@ -221,7 +221,7 @@ def _listed() -> list[str]:
 @pytest.mark.lab
 @pytest.mark.needs("root", "nft")
 def test_the_kernel_accepts_all_changes_and_they_add_up_to_the_same_table(own_network: None) -> None:
-    feed, compiler = overlay_cluster(), Compiler("n1")
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     web = serve(feed, "web", {"10.244.0.2": "n1", "10.244.1.2": "n2"}, host_port=8080)
     serve(feed, "db", {"10.244.0.3": "n1"}, port=5432, host_port=5432, host_address="192.0.2.1")
     add_ipv6(feed)
@@ -285,7 +285,7 @@ for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
 def test_a_virtual_address_without_backends_is_rejected_for_local_and_forwarded_connections(
     own_network: None,
 ) -> None:
-    feed, compiler = overlay_cluster(), Compiler("n1")
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     (task_id,) = serve(feed, "web", {"10.244.0.2": "n1"})
     address = feed.state.services["web"].virtual_ip
     feed.accepted(c.RemoveTasks([task_id]))
@@ -322,7 +322,7 @@ def _ip(words: str, within: Sequence[str] = ()) -> None:
 @pytest.mark.lab
 @pytest.mark.needs("root", "nft")
 def test_a_rejected_transaction_changes_nothing(own_network: None) -> None:
-    feed, compiler = overlay_cluster(), Compiler("n1")
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     serve(feed, "web", {"10.244.0.2": "n1"})
     first = compiler.update(feed.state, {"web"}, {})
     assert first is not None
@@ -356,7 +356,7 @@ def test_unsupported_commands_are_left_to_nft() -> None:
 @pytest.mark.parametrize("is_seen_away", [True, False])
 def test_a_node_that_joined_again_has_no_rules_of_apps_that_ended_meanwhile(is_seen_away: bool) -> None:
     """Its containers with the addresses of those apps would be unreachable on their own node."""
-    feed, compiler = overlay_cluster(), Compiler("n1")
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     (task_id,) = serve(feed, "db", {"10.244.1.2": "n2"}, host_port=8080, networks=["back"])
     compiler.update(feed.state, feed.state.apps, {})
     about = feed.state.nodes["n1"].facts

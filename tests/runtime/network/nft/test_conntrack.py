@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.app_spec import Port
 from runtime.network.nft import conntrack
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.resets import reset_connections
 from runtime.network.nft.ruleset import replace_table
 from tests.consensus.making import Feed, running, spec
@@ -63,7 +63,7 @@ def _backends() -> Iterator[None]:
             server.close()
 
 
-def _apply(feed: Feed, compiler: Compiler) -> int:
+def _apply(feed: Feed, compiler: RulesetCompiler) -> int:
     """Applies the current rules. Returns the number of clients that were reassigned."""
     ruleset = compiler.update(feed.state, {"dns"}, {})
     assert ruleset is not None
@@ -82,7 +82,7 @@ def test_a_client_of_a_removed_backend_gets_another(own_network: None, published
         subprocess.run(["ip", *words.split()], check=True)
     for address in _BACKENDS:
         subprocess.run(["ip", "address", "add", f"{address}/32", "dev", "lo"], check=True)
-    feed, compiler = overlay_cluster(), Compiler("n1")
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     tasks = serve(feed, "dns", dict.fromkeys(_BACKENDS, "n1"), port=_PORT, host_port=_PUBLISHED, protocol="udp")
     assert _apply(feed, compiler) == 0
     frontend = (_NODE, _PUBLISHED) if published else (feed.state.services["dns"].virtual_ip, _PORT)
@@ -97,7 +97,7 @@ def test_a_client_of_a_removed_backend_gets_another(own_network: None, published
         first = ask()
         assert {ask() for _ in range(4)} == {first}
         feed.accepted(c.RemoveTasks([tasks[_BACKENDS.index(first)]]))
-        assert _apply(feed, Compiler("n1") if restarted else compiler) == 1
+        assert _apply(feed, RulesetCompiler("n1") if restarted else compiler) == 1
         assert {ask() for _ in range(4)} == set(_BACKENDS) - {first}
         assert _apply(feed, compiler) == 0
 
@@ -107,7 +107,7 @@ def test_a_client_that_sent_before_the_replica_served_reaches_it_by_the_kernel(o
     for words in ("link set lo up", *(f"address add {each}/32 dev lo" for each in (_NODE, *_BACKENDS))):
         subprocess.run(["ip", *words.split()], check=True)
     subprocess.run(["ip", "route", "add", "198.51.100.0/24", "dev", "lo", "src", _NODE], check=True)
-    feed, compiler = overlay_cluster(), Compiler("n1")
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     feed.accepted(c.DeployApp(spec("dns", ports=[Port(_PORT, _PUBLISHED, "udp", mode="host")])))
     _apply(feed, compiler)
     with _backends(), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
@@ -128,7 +128,7 @@ def test_an_attempt_to_reach_a_lost_replica_goes_on_to_another(own_network: None
     lost, kept = "10.244.1.2", _BACKENDS[0]
     for words in ("link set lo up", "route add 10.244.0.0/15 dev lo", f"address add {kept}/32 dev lo"):
         subprocess.run(["ip", *words.split()], check=True)
-    feed, compiler = overlay_cluster(), Compiler("n1")
+    feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     serve(feed, "dns", {lost: "n2"}, port=_PORT)
     _apply(feed, compiler)
     with socket.create_server((kept, _PORT)) as server, socket.socket() as client:
@@ -156,7 +156,7 @@ def test_a_connection_to_a_spared_address_goes_on_while_its_server_knows_it(own_
         subprocess.run(["ip", *words.split()], check=True)
     feed = overlay_cluster()
     serve(feed, "dns", {address: "n2"}, port=_PORT)
-    _apply(feed, Compiler("n1"))
+    _apply(feed, RulesetCompiler("n1"))
     with socket.create_server((address, _PORT)) as server, socket.create_connection((address, _PORT), 60) as client:
         accepted, _ = server.accept()
         with accepted:

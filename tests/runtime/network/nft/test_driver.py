@@ -16,7 +16,7 @@ from consensus import commands as c
 from consensus.model.node import NodeStatus
 from runtime.network.nft import traffic_log
 from runtime.network.nft.driver import PacketRules, PacketRulesConfig
-from runtime.network.nft.forgotten import ForgottenReplicas
+from runtime.network.nft.forgotten import AbandonedReplicas
 from runtime.network.nft.nft import Nft
 from runtime.network.overlay import netlink_reader
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
@@ -143,7 +143,7 @@ async def test_only_a_forgotten_replica_waits_for_the_proxy(daemon, proxy_s, cut
 
 def test_a_forgotten_replica_leaves_the_rules_when_its_address_is_reused():
     feed = overlay_cluster()
-    (old,), forgotten = serve(feed, "web", {"10.244.0.2": "n1"}), ForgottenReplicas(feed.fsm, "n1")
+    (old,), forgotten = serve(feed, "web", {"10.244.0.2": "n1"}), AbandonedReplicas(feed.fsm, "n1")
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST), c.RemoveTasks([old]), c.DeleteApp("web"))
     feed.accepted(c.StartNode("n1", boot_id="c", facts=feed.state.nodes["n1"].facts))
     kept = forgotten.add_to(feed.state, {})

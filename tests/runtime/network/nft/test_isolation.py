@@ -14,7 +14,7 @@ from consensus import commands as c
 from consensus.model.network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Tenant
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.ruleset import Ruleset, changes
 from tests.consensus.making import Feed, facts, spec
 
@@ -56,7 +56,7 @@ def test_the_rules_are_those_of_the_definition(
     apps: Sequence[tuple[str, list[str], bool]], tenants: Mapping[str, Any]
 ) -> None:
     """Also if the apps come one by one, in which case earlier ones without networks become members later."""
-    feed, compiler = cluster(), Compiler("n1")
+    feed, compiler = cluster(), RulesetCompiler("n1")
     for name, level in tenants.items():
         about = {"owner_id": "u1", "namespaces": [name], "isolation_level": level}
         feed.accepted(c.CreateTenant(Tenant(id=name, name=name, created_at_s=1.0, updated_at_s=1.0, **about)))
@@ -66,7 +66,7 @@ def test_the_rules_are_those_of_the_definition(
         run(feed, f"a{number}", f"10.244.0.{number + 2}", **fields)
         ruleset = compiler.update(feed.state, {f"{namespace}/a{number}"}, {})
     assert ruleset is not None
-    again = Compiler("n1").update(feed.state, feed.state.workloads, {})
+    again = RulesetCompiler("n1").update(feed.state, feed.state.workloads, {})
     assert again == ruleset
     tasks = feed.state.tasks.values()
     isolations = {task.status.ip_address: feed.state.find_isolation(feed.state.resolve_spec(task)) for task in tasks}
@@ -81,7 +81,7 @@ def test_the_rules_are_those_of_the_definition(
 
 def test_a_restarted_container_changes_elements_only() -> None:
     """Such changes are encoded as netlink messages, while others start the nft command."""
-    feed, compiler = cluster(), Compiler("n1")
+    feed, compiler = cluster(), RulesetCompiler("n1")
     run(feed, "db", "10.244.0.2", networks=["back"])
     before = compiler.update(feed.state, {"db"}, {})
     assert before is not None
@@ -99,7 +99,7 @@ def test_a_restarted_container_changes_elements_only() -> None:
 
 
 def test_without_networks_there_are_no_rules_for_them() -> None:
-    feed, compiler = cluster(), Compiler("n1")
+    feed, compiler = cluster(), RulesetCompiler("n1")
     run(feed, "db", "10.244.0.2", namespace="shop")
     ruleset = compiler.update(feed.state, {"shop/db"}, {})
     assert ruleset is not None

@@ -19,7 +19,7 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.network.netlink_messages import HEADER, AttributeTooLong, attribute, attributes, messages
 from runtime.network.nft import conntrack, encoding
 from runtime.network.nft.balance import PORTS, backend_chain
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.nft import change_or_write_script
 from runtime.network.nft.ruleset import Chain, NamedSet, Ruleset, changes, replace_table
 from runtime.network.routes import Backend, BalancingPolicy, Route, service_routes
@@ -76,7 +76,9 @@ def deployed(ports: list[Port]) -> Feed:
 
 
 def test_the_rules_of_a_range_do_not_grow_with_it() -> None:
-    small, large = (Compiler("n1").update(deployed(port_range(count)).state, {"turn"}, {}) for count in (100, 10_001))
+    small, large = (
+        RulesetCompiler("n1").update(deployed(port_range(count)).state, {"turn"}, {}) for count in (100, 10_001)
+    )
     assert len(str(replace_table(large))) == len(str(replace_table(small)))
 
 
@@ -122,8 +124,8 @@ def arrivals(target: tuple[str, int], candidates: list[tuple[str, int]], count: 
 )
 def test_the_kernel_leads_ports_to_their_backends(own_network: None, ports: list[Port]) -> None:
     set_up_network()
-    feed, compiler = deployed(ports), Compiler("n1")
-    empty = Compiler("n1").update(overlay_cluster().state, (), {})
+    feed, compiler = deployed(ports), RulesetCompiler("n1")
+    empty = RulesetCompiler("n1").update(overlay_cluster().state, (), {})
     full = compiler.update(feed.state, {"turn"}, {}, {ports[1].published})
     apply(replace_table(empty))
     apply(changes(empty, full))
@@ -146,7 +148,7 @@ def test_revisions_with_other_container_ports_share_a_range(own_network: None) -
     set_up_network()
     feed = deployed(port_range(100))
     start_update(feed, spec("turn", 2, ports=port_range(100, shift=500)))
-    apply(replace_table(Compiler("n1").update(feed.state, {"turn"}, {})))
+    apply(replace_table(RulesetCompiler("n1").update(feed.state, {"turn"}, {})))
     backends = [(BACKENDS[0], 21_550), (BACKENDS[1], 21_050)]
     assert arrivals((NODE, 21_050), backends) == dict.fromkeys(backends, 2)
 
@@ -155,7 +157,7 @@ def test_revisions_with_other_container_ports_share_a_range(own_network: None) -
 @pytest.mark.lab
 def test_the_proxy_of_a_group_learns_the_port_of_each_datagram(own_network: None) -> None:
     set_up_network()
-    feed, compiler = deployed(port_range(100)), Compiler("n1")
+    feed, compiler = deployed(port_range(100)), RulesetCompiler("n1")
     feed.accepted(c.UpdateService(name="turn", session_affinity="client-ip"))
     proxied = dict.fromkeys(service_routes(feed.state, feed.state.services["turn"]), 999)
     apply(replace_table(compiler.update(feed.state, {"turn"}, proxied)))

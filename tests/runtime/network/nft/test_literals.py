@@ -16,8 +16,8 @@ from consensus import commands as c
 from consensus.model.app_spec import Port
 from consensus.model.network_policy import IngressRule, NetworkPolicy, Peer, PortRange, Selector
 from consensus.model.service import GivenEndpoint, ServicePort
-from runtime.network.nft.compiler import Compiler
-from runtime.network.policy_check import PolicyCheck, clients_of
+from runtime.network.nft.compiler import RulesetCompiler
+from runtime.network.policy_check import PolicyCheck, find_allowed_clients
 from runtime.network.routes import Backend, service_routes
 from tests.consensus.making import spec
 from tests.runtime.network.nft.kernel import NODE, Wiring, shown_failures
@@ -63,7 +63,7 @@ def cluster():
 
 
 def load(wiring, state):
-    compiler = Compiler("n1")
+    compiler = RulesetCompiler("n1")
     with shown_failures() as failures:
         compiler.update(state, (), {})
     wiring.load(compiler, whole=True)
@@ -141,5 +141,5 @@ def test_the_proxies_admit_nobody_by_a_range_with_a_zone():
     feed = cluster()
     feed.accepted(c.CreateNetworkPolicy(closing("p", "odd", IngressRule([], [Peer(ip_block="::%x/0")]))))
     backend = Backend(feed.tasks("odd")[0].id, "n1", 53, ODD, 53)
-    assert clients_of(feed.state, [backend]).admitted == frozenset()
+    assert find_allowed_clients(feed.state, [backend]).admitted == frozenset()
     assert not PolicyCheck("n1").allows(feed.state, "2001:db8::1", backend, Port(53, 53).published)

@@ -57,7 +57,7 @@ def disturb_step(number, script):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(traffic_log, "follow", AsyncMock())
         # A probe that waits for its packets on a bridge that is gone would outlast the test.
-        patch.setattr(bridge_probe, "_LONGEST_S", 3600.0)
+        patch.setattr(bridge_probe, "_TIMEOUT_S", 3600.0)
         for name in STEPS:
             patch.setattr(bridge_probe, name, disturbed(getattr(bridge_probe, name)))
         trio.run(check)

@@ -14,7 +14,7 @@ from consensus.model.network import OverlayMode
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Tenant
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.encoding import transaction
 from runtime.network.nft.ruleset import changes
 from tests.consensus.making import Feed, facts, spec
@@ -36,7 +36,7 @@ class Scene:
     """The rules of n1. Both nodes have an open container, and one in the network `back`."""
 
     def __init__(self, wiring):
-        self.wiring, self.feed, self.compiler = wiring, Feed(), Compiler("n1")
+        self.wiring, self.feed, self.compiler = wiring, Feed(), RulesetCompiler("n1")
         for number in (1, 2):
             about = replace(facts(number), overlay=OverlayMode.VXLAN)
             self.feed.accepted(c.AddNode(f"n{number}", about), c.StartNode(f"n{number}", "b", about))

@@ -18,7 +18,7 @@ from consensus.model.task import Health, TaskState
 from consensus.model.tenant import Tenant
 from runtime.network.nft import conntrack, encoding
 from runtime.network.nft.balance import ALL_PORTS
-from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.ruleset import changes, replace_table
 from tests.runtime.network.named_cluster import STACK, NamedCluster
 from tests.runtime.network.nft.kernel import Wiring
@@ -38,7 +38,7 @@ def update(compiler, cluster):
 @given(st.lists(st.tuples(st.sampled_from(["deploy", "add", "heal", "retire", "stop", "delete"]), st.integers(0, 5))))
 @settings(deadline=None, max_examples=25)
 def test_rules_that_follow_changes_equal_those_made_anew(steps):
-    cluster, compiler, touched = NamedCluster(), Compiler("n1"), set()
+    cluster, compiler, touched = NamedCluster(), RulesetCompiler("n1"), set()
     cluster.fsm.on_touch(touched.update)
     for step, number in [("deploy", 0), *steps]:
         name = "ab"[number % 2]
@@ -57,12 +57,12 @@ def test_rules_that_follow_changes_equal_those_made_anew(steps):
             cluster.change(running[number % len(running)], **status)
         followed = compiler.update(cluster.state, set(touched), {})
         touched.clear()
-        anew = update(Compiler("n1"), cluster)
+        anew = update(RulesetCompiler("n1"), cluster)
         assert (followed.chains, followed.sets[ALL_PORTS]) == (anew.chains, anew.sets[ALL_PORTS])
 
 
 def test_stored_stacks_get_their_rules_when_the_cluster_reaches_level_4():
-    cluster, compiler = NamedCluster(3), Compiler("n1")
+    cluster, compiler = NamedCluster(3), RulesetCompiler("n1")
     cluster.deploy("api", HEALTHY, **STACK)
     cluster.deploy("plain", HEALTHY)
     assert not update(compiler, cluster).sets[ALL_PORTS].elements
@@ -73,7 +73,7 @@ def test_stored_stacks_get_their_rules_when_the_cluster_reaches_level_4():
 @pytest.mark.lab
 @needs_kernel
 def test_all_ports_lead_to_the_replicas_that_get_traffic(own_network):
-    cluster, compiler = NamedCluster(), Compiler("n1")
+    cluster, compiler = NamedCluster(), RulesetCompiler("n1")
     (client,) = cluster.deploy("front", HEALTHY, **STACK)
     first, second = cluster.deploy("api", STARTING, STARTING, ports=[Port(53)], **STACK)
     address = cluster.get_virtual_ip("api")
@@ -108,7 +108,7 @@ def test_all_ports_lead_to_the_replicas_that_get_traffic(own_network):
 @pytest.mark.lab
 @needs_kernel
 def test_networks_tenants_and_policies_hold_for_the_address_as_for_the_replicas(own_network):
-    cluster, compiler = NamedCluster(), Compiler("n1")
+    cluster, compiler = NamedCluster(), RulesetCompiler("n1")
     about = {"owner_id": "u1", "namespaces": ["acme"], "isolation_level": "hard", "created_at_s": 1.0}
     cluster.accepted(c.CreateTenant(Tenant(id="acme", name="acme", updated_at_s=1.0, **about)))
     apps = {
@@ -145,7 +145,7 @@ def test_networks_tenants_and_policies_hold_for_the_address_as_for_the_replicas(
 @pytest.mark.lab
 @needs_kernel
 def test_a_udp_client_that_keeps_its_socket_follows_an_update(own_network):
-    cluster, compiler = NamedCluster(), Compiler("n1")
+    cluster, compiler = NamedCluster(), RulesetCompiler("n1")
     (old,) = cluster.deploy("statsd", HEALTHY, **STACK)
     new = "10.244.0.3"
     setup = [

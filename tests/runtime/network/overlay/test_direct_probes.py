@@ -18,14 +18,14 @@ def test_a_node_is_reachable_until_it_misses_several_probes() -> None:
     direct, (adjacent,) = DirectProbes(), peers(1)
     assert direct.next_round([adjacent], always) == [adjacent]
     assert not direct.reachable
-    direct.record_answer(adjacent.node_id)
+    direct.record_response(adjacent.node_id)
     assert direct.reachable == {adjacent.node_id}
     for _ in range(MAX_MISSES):
         direct.next_round([adjacent], always)
         assert direct.reachable == {adjacent.node_id}
     direct.next_round([adjacent], always)
     assert not direct.reachable
-    direct.record_answer(adjacent.node_id)
+    direct.record_response(adjacent.node_id)
     assert direct.reachable == {adjacent.node_id}
 
 
@@ -33,7 +33,7 @@ def test_an_answer_resets_the_count() -> None:
     direct, (adjacent,) = DirectProbes(), peers(1)
     for _ in range(4):
         direct.next_round([adjacent], always)
-        direct.record_answer(adjacent.node_id)
+        direct.record_response(adjacent.node_id)
         for _ in range(MAX_MISSES):
             direct.next_round([adjacent], always)
     assert direct.reachable == {adjacent.node_id}
@@ -42,7 +42,7 @@ def test_an_answer_resets_the_count() -> None:
 def test_the_status_of_nodes_that_are_not_probed_stays() -> None:
     direct, adjacent = DirectProbes(), peers(2)
     direct.assume_reachable([adjacent[0].node_id, "gone"])
-    direct.record_answer(adjacent[1].node_id)
+    direct.record_response(adjacent[1].node_id)
     for _ in range(2 * MAX_MISSES):
         assert direct.next_round(adjacent, lambda node_id: node_id != adjacent[0].node_id) == [adjacent[1]]
     assert direct.reachable == {adjacent[0].node_id}
@@ -54,7 +54,7 @@ def test_all_nodes_take_turns_and_doubtful_ones_come_first() -> None:
     for _ in range(3):
         for peer in direct.next_round(adjacent, always):
             probed.add(peer.node_id)
-            direct.record_answer(peer.node_id)
+            direct.record_response(peer.node_id)
     assert probed == direct.reachable == {peer.node_id for peer in adjacent}
     silent = {peer.node_id for peer in direct.next_round(adjacent, always)}
     for _ in range(MAX_MISSES - 1):

@@ -26,7 +26,7 @@ def _rounds(probes: TunnelProbes, plan: OverlayPlan, count: int, *answers: Lengt
     for _ in range(count):
         for peer in probes.next_round(plan, _always):
             for length in answers:
-                probes.record_answer((peer.node_id, length))
+                probes.record_response((peer.node_id, length))
 
 
 def test_a_silent_node_is_reported_after_several_rounds_until_it_answers() -> None:
@@ -37,7 +37,7 @@ def test_a_silent_node_is_reported_after_several_rounds_until_it_answers() -> No
     assert probes.problems(plan, 1450) == (
         "n2 does not respond through the overlay: is 4789/udp open between 10.0.0.2 and 10.0.0.3?",
     )
-    probes.record_answer(("n2", Length.SHORT))
+    probes.record_response(("n2", Length.SHORT))
     assert probes.problems(plan, 1450) == (
         "packets of 1450 bytes do not reach n2 through the overlay: check the MTU between 10.0.0.2 and 10.0.0.3",
     )

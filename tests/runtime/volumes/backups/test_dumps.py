@@ -32,11 +32,11 @@ from runtime.node import disks
 from runtime.volumes import sealing
 from runtime.volumes.archive import ArchiveError
 from runtime.volumes.backups.commands import build_environment
-from runtime.volumes.backups.dump_contents import survey_mysql
+from runtime.volumes.backups.dump_contents import inspect_mysql_dump
 from runtime.volumes.backups.dump_format import DumpPacker, check_dump, unpack_dump
 from runtime.volumes.backups.dump_restores import DumpRestores, RestoreDumpRequest
-from runtime.volumes.backups.dumps import DumpCommands, StderrTail, _Output
-from runtime.volumes.backups.names import list_candidates
+from runtime.volumes.backups.dumps import DumpCommands, StderrTail, _DumpChunks
+from runtime.volumes.backups.names import list_restore_candidates
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import (
     ArchiveRefused,
@@ -305,7 +305,7 @@ async def test_output_is_whole_only_with_its_mark(size: int, cut: int) -> None:
     mark, rows = b"0123456789abcdef", ROWS[:size]
 
     async def store(*pieces: bytes) -> bytes:
-        stored = [piece async for piece in _Output(Played(list(pieces)), mark, "zstd", StderrTail())]
+        stored = [piece async for piece in _DumpChunks(Played(list(pieces)), mark, "zstd", StderrTail())]
         return b"".join(unpack_dump(io.BytesIO(b"".join(stored))))
 
     assert await store(rows + mark[:cut], mark[cut:]) == rows
@@ -330,11 +330,14 @@ def test_the_dump_of_an_emptied_database_is_not_restored_unasked() -> None:
         return StoredBackup(f"v-20270115T080001Z-{number}.{line * 10}.{kind}.zst", size)
 
     empty, full, older, files = stored(9, "b", 90), stored(3, "a", 500), stored(2, "a", 900), stored(10, "b", 1, "tar")
-    assert list_candidates([files, empty, stored(8, "b", 90), full, older], "redis") == [empty, full]
-    assert [list_candidates([empty, full], "redis", line * 10) for line in "ab"] == [[empty, full], [empty]]
-    assert list_candidates([full, older], "redis") == [full]
-    assert list_candidates([stored(9, "b", 600), full], "redis") == [stored(9, "b", 600)]
-    assert (list_candidates([empty, files], ""), list_candidates([empty, files], "mysql")) == ([files], [])
+    assert list_restore_candidates([files, empty, stored(8, "b", 90), full, older], "redis") == [empty, full]
+    assert [list_restore_candidates([empty, full], "redis", line * 10) for line in "ab"] == [[empty, full], [empty]]
+    assert list_restore_candidates([full, older], "redis") == [full]
+    assert list_restore_candidates([stored(9, "b", 600), full], "redis") == [stored(9, "b", 600)]
+    assert (list_restore_candidates([empty, files], ""), list_restore_candidates([empty, files], "mysql")) == (
+        [files],
+        [],
+    )
 
 
 @pytest.mark.slow
@@ -352,7 +355,9 @@ async def test_no_kind_of_backup_of_an_empty_volume_is_chosen_over_the_lost_data
         return [await node.make() for _ in range(2)][-1]
 
     async def list_names() -> list[str]:
-        return [each.name for each in list_candidates(await node.backups.stored("s"), "custom" * (kind == "dump"))]
+        return [
+            each.name for each in list_restore_candidates(await node.backups.stored("s"), "custom" * (kind == "dump"))
+        ]
 
     lost = await back_up(ROWS)
     assert await list_names() == [lost]
@@ -396,7 +401,7 @@ INSERT INTO `notes` VALUES ('\\nCREATE DATABASE `no` DEFINER=`nobody`@`%` TRIGGE
 @pytest.mark.slow
 @given(st.integers(1, len(MYSQL)))
 def test_what_a_dump_of_mysql_has_is_found_in_any_pieces(size: int) -> None:
-    found = survey_mysql(MYSQL[at : at + size] for at in range(0, len(MYSQL), size))
+    found = inspect_mysql_dump(MYSQL[at : at + size] for at in range(0, len(MYSQL), size))
     wanted = {"DATABASES": "`my ``shop`", "DEFINERS": "clerk\nroot", "PROGRAMS": "yes"}
     assert found == (len(MYSQL), {f"HIVEMIND_DUMP_{name}": value for name, value in wanted.items()})
 

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from consensus.log.features import LEVEL
 from consensus.model.backup import BackupResult, BackupSpec, DirectoryTarget, Dump, Retention, S3Target
 from runtime.volumes import tar_writer
-from runtime.volumes.archive import ArchiveError, Peekable, open_decompressor, read_archive, write_archive
+from runtime.volumes.archive import ArchiveError, PeekableReader, open_decompressor, read_archive, write_archive
 from runtime.volumes.backups import increment_format, increments
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.increment_format import BLOCK_BYTES, SPAN_BYTES, IncrementWriter, Index, rebuild_archive
@@ -39,7 +39,7 @@ from tests.runtime.volumes.backups.test_volume_backups import (  # noqa: F401
 
 
 def unpack(packed):
-    plain = open_decompressor(Peekable(io.BytesIO(packed)))
+    plain = open_decompressor(PeekableReader(io.BytesIO(packed)))
     return b"".join(iter(partial(plain.read, 1 << 20), b""))
 
 
@@ -208,7 +208,7 @@ async def test_a_backup_restores_after_those_before_it_have_expired(nights, s3, 
 
 
 async def test_the_data_of_a_chain_goes_with_its_last_backup(nights, monkeypatch):
-    monkeypatch.setattr(increments, "LONGEST_CHAIN", 3)
+    monkeypatch.setattr(increments, "MAX_CHAIN_LENGTH", 3)
     nights.schedule(keep=Retention(count=2))
     assert await nights.list_bases(4) == [1, 1, 1, 4]
     assert len(list(nights.data.iterdir())) == 4

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from consensus.clock_steps import Steps
 from consensus.model.backup import Retention
-from runtime.volumes.backups.names import backup_name, backups_of, expired, parse_name
+from runtime.volumes.backups.names import backup_name, parse_name, select_expired, select_volume_backups
 
 NAMES = st.sampled_from(["data", "web-data", "data-20260101T000000-1.tar.zst", "a.b"])
 TIMES = st.integers(0, 4_000_000_000)
@@ -34,9 +34,9 @@ def test_retention_matches_a_simple_model(days: list[int], count: int | None, ag
         for number, day in enumerate(days)
     ]
     foreign = [backup_name("w", began_s=0, number=1, compression="zstd", sealed=False), "notes.txt"]
-    newest_first = backups_of("v", [*foreign, *names])
+    newest_first = select_volume_backups("v", [*foreign, *names])
     keep = Retention(count=count, age=None if age_days is None else f"{age_days}d")
-    gone = {name.text for name in expired(newest_first, keep, now_s)}
+    gone = {name.text for name in select_expired(newest_first, keep, now_s)}
     by_age = sorted(((day, number) for number, day in enumerate(days)), reverse=True)
     expected = {
         names[number]
@@ -63,15 +63,15 @@ def test_a_wrong_clock_neither_reorders_backups_nor_ages_them(errors_s: list[int
         )
         for number, error_s in enumerate(errors_s)
     ]
-    newest_first, now_s = backups_of("v", names), start_s + 60 * len(names)
+    newest_first, now_s = select_volume_backups("v", names), start_s + 60 * len(names)
     assert [name.text for name in newest_first] == names[::-1]
-    assert not expired(newest_first, Retention(age="30m"), now_s)
-    assert expired(newest_first, Retention(count=2), now_s) == newest_first[2:]
+    assert not select_expired(newest_first, Retention(age="30m"), now_s)
+    assert select_expired(newest_first, Retention(count=2), now_s) == newest_first[2:]
 
 
 def test_a_step_of_the_clock_ages_no_backup() -> None:
     names = [backup_name("data", began_s=1e9 + n, number=n, compression="zstd", sealed=False) for n in range(1, 9)]
-    backups, keep, now_s = backups_of("data", names), Retention(age="30m"), 1e9 + 864_010
+    backups, keep, now_s = select_volume_backups("data", names), Retention(age="30m"), 1e9 + 864_010
     steps = Steps().add(1e9 + 10, 864_000, now_s)
-    assert expired(backups, keep, now_s + 1700, steps) == []
-    assert expired(backups, keep, now_s + 1900, steps) == expired(backups, keep, now_s) != []
+    assert select_expired(backups, keep, now_s + 1700, steps) == []
+    assert select_expired(backups, keep, now_s + 1900, steps) == select_expired(backups, keep, now_s) != []

@@ -14,7 +14,7 @@ from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.volume import Volume
 from consensus.replica.proposer import LocalProposer
 from consensus.replica.state_machine import StateMachine
-from runtime.volumes.backups.runner import PATIENCE_S, BackupRunner
+from runtime.volumes.backups.runner import SLOT_WAIT_S, BackupRunner
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import FinishedBackup
 from runtime.volumes.results import StoredBackup
@@ -156,7 +156,7 @@ async def test_runs_take_turns_and_one_that_hangs_does_not_stop_all(world: Any, 
     for command in (c.TriggerBackup("a"), c.BeginVerification("b"), c.TriggerBackup("c"), c.BeginVerification("d")):
         await proposer.propose(command)
         await trio.sleep(1)
-    await trio.sleep(PATIENCE_S - 10)
+    await trio.sleep(SLOT_WAIT_S - 10)
     assert played.begun == [("a", 1)]
     await trio.sleep(3600)
     assert played.begun == [("a", 1), ("b", 0)]

@@ -41,7 +41,7 @@ from runtime.volumes.backups.store import StoreError, write_bytes
 from runtime.volumes.backups.stored_pieces import WritingKeys
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed, VolumeNotHere
-from runtime.volumes.sealing import MAGIC, SealBroken, Sealer, opened
+from runtime.volumes.sealing import MAGIC, SealBroken, Sealer, decrypt_chunks
 from tests.runtime.volumes.backups.strict_store import StrictStore
 from tests.runtime.volumes.hosts import World
 from tests.support.addresses import refusing_server
@@ -202,12 +202,12 @@ async def test_an_encrypted_backup_needs_its_passphrase(node: Node, tmp_path: Pa
 def test_truncated_and_changed_sealed_archives_are_rejected() -> None:
     sealer = Sealer(b"horse")
     sealed = sealer.seal(HELD) + sealer.finish()
-    assert b"".join(opened(io.BytesIO(sealed[len(MAGIC) :]), b"horse")) == HELD
+    assert b"".join(decrypt_chunks(io.BytesIO(sealed[len(MAGIC) :]), b"horse")) == HELD
     flipped = bytearray(sealed)
     flipped[-5] ^= 1
     for bad in (sealed[:-1], sealed[: len(MAGIC) + 40 + 4 + 262_144 + 17], bytes(flipped)):
         with pytest.raises(SealBroken):
-            list(opened(io.BytesIO(bad[len(MAGIC) :]), b"horse"))
+            list(decrypt_chunks(io.BytesIO(bad[len(MAGIC) :]), b"horse"))
 
 
 @pytest.fixture

@@ -20,8 +20,8 @@ from runtime import labels
 from runtime.agent import Agent
 from runtime.engine.base import VolumeState
 from runtime.volumes.fence.grants import Grants
-from runtime.volumes.fence.interface import Enforced, FenceError, Timer
-from runtime.volumes.fence.keeper import FenceKeeper
+from runtime.volumes.fence.interface import EnforcedFence, FenceError, Timer
+from runtime.volumes.fence.keeper import FenceController
 from runtime.volumes.results import VolumeUnreachable
 from tests.consensus.making import spec
 from tests.hivemind.orchestrator.test_volume_groups import Cluster
@@ -38,7 +38,7 @@ class FakeFence:
         return not self.volumes or trio.current_time() < self.until_s
 
     def read(self):
-        return Enforced(self.volumes, max(0.0, self.until_s - trio.current_time()))
+        return EnforcedFence(self.volumes, max(0.0, self.until_s - trio.current_time()))
 
     def start_timer(self, length_s):
         return Timer(0, trio.current_time() + length_s)
@@ -127,7 +127,7 @@ class Machine:
 
     def list_running(self):
         running = (each for each in self.engine.containers.values() if each.status == "running")
-        return {labels.name_beside(each.labels[labels.TASK]): each for each in running}
+        return {labels.side_container_name(each.labels[labels.TASK]): each for each in running}
 
     @property
     def fence(self):
@@ -165,7 +165,7 @@ class Machine:
         common = {"node_id": NODE, "cluster_id": "c", "fsm": fsm or self.cluster.fsm, "engine": self.engine}
         common |= {"proposer": self, "caught_up": self._caught_up}
         grants = Grants(common["node_id"], ask_leader=self._ask, ask_mirror=_refuse, measure_lags=dict)
-        keeper = FenceKeeper(**common, kernel=self.kernel, grants=grants, obstacle=obstacle, **more)
+        keeper = FenceController(**common, kernel=self.kernel, grants=grants, obstacle=obstacle, **more)
         agent = Agent(**common, fences=keeper, now_s=trio.current_time)
         agent.volumes.engine_volume = self._find_volume
         agent._clean_volumes = trio.sleep_forever

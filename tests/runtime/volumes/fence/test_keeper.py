@@ -10,7 +10,7 @@ from consensus import commands as c
 from consensus.model.health_check import HealthCheck
 from consensus.model.node import NodeStatus
 from consensus.model.side_container import SideContainer
-from consensus.model.task import HOLDER, Health
+from consensus.model.task import NETWORK_HOLDER, Health
 from consensus.model.volume_group import LEASE_S, VolumePolicy
 from runtime.tasks.observations import FENCED
 from runtime.volumes.fence.plan import FencePlan
@@ -55,7 +55,7 @@ async def test_every_container_of_a_replica_is_fenced_from_its_first_instant(aut
     async with machine.daemon():
         await trio.sleep(5)
         assert machine.cluster.group.fence == "armed"
-        for victim in ("", "side", HOLDER):
+        for victim in ("", "side", NETWORK_HOLDER):
             machine.engine.die(machine.list_running()[victim].engine_id)
             await trio.sleep(20)
         assert machine.engine.first_instants == [True] * 6
@@ -99,7 +99,7 @@ async def test_a_running_container_is_fenced_without_a_pause_and_gets_a_holder_a
         await trio.sleep(1)
         assert not machine.fence.volumes
     before = machine.list_running()
-    assert before.keys() == {"", HOLDER}
+    assert before.keys() == {"", NETWORK_HOLDER}
     async with machine.daemon():
         await trio.sleep(60)
         assert machine.list_running() == before

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from runtime.engine.base import ContainerState
 from runtime.network.namespaces import in_network_of
-from runtime.volumes.fence.interface import Enforced, FenceError
+from runtime.volumes.fence.interface import EnforcedFence, FenceError
 from runtime.volumes.fence.kernel import LinuxKernel
 from tests.runtime.network.conftest import own_network  # noqa: F401
 from tests.support.waiting import wait_until
@@ -108,10 +108,10 @@ def replica():
 def test_only_the_timer_that_was_granted_lets_packets_pass(replica):
     fence = replica.fence
     timer = fence.start_timer(LONG_S)
-    assert (replica.try_paths(), fence.read()) == (ALL, Enforced())
+    assert (replica.try_paths(), fence.read()) == (ALL, EnforcedFence())
     fence.enforce(DATA, None)
     fence.start_timer(LONG_S)
-    assert (replica.try_paths(), fence.read()) == (NONE, Enforced(DATA))
+    assert (replica.try_paths(), fence.read()) == (NONE, EnforcedFence(DATA))
     for address in ("127.0.0.1", "192.0.2.2"):
         assert passes(*(replica.open(socket.AF_INET, address, inside=True) for _ in range(2)))
     fence.enforce(DATA, timer)
@@ -120,7 +120,7 @@ def test_only_the_timer_that_was_granted_lets_packets_pass(replica):
     fence.enforce(DATA, None)
     fence.lift()
     fence.lift()
-    assert (replica.try_paths(), fence.read(), replica.nft("list", "ruleset")) == (ALL, Enforced(), "")
+    assert (replica.try_paths(), fence.read(), replica.nft("list", "ruleset")) == (ALL, EnforcedFence(), "")
 
 
 def test_a_lease_ends_without_its_daemon_although_the_wall_clock_was_set_back(replica):

@@ -198,7 +198,7 @@ async def test_a_stalled_mirror_delays_no_other_and_pins_two_snapshots(tmp_path,
 
 
 async def test_a_mirror_grows_its_pool_or_says_that_it_is_full(tmp_path, btrfs_pool, monkeypatch):
-    monkeypatch.setattr(handover, "COPYING_PATIENCE_S", 0.1)
+    monkeypatch.setattr(handover, "COPYING_TIMEOUT_S", 0.1)
     async with open_site(tmp_path, btrfs_pool) as site:
         (a, roomy), (full,) = await site.add("ab"), await site.add("c", FIXED)
         folders = await site.create(a)
@@ -223,7 +223,7 @@ async def test_a_mirror_grows_its_pool_or_says_that_it_is_full(tmp_path, btrfs_p
 
 
 async def test_the_snapshots_of_a_dead_mirror_give_way_in_a_full_pool(tmp_path, btrfs_pool, monkeypatch):
-    monkeypatch.setattr(sender, "AWAY_S", 0.0)
+    monkeypatch.setattr(sender, "UNREACHABLE_AFTER_S", 0.0)
     async with open_site(tmp_path, btrfs_pool, period_s=0.1) as site:
         a, b = await site.add("ab", FIXED)
         folders = await site.create(a)
@@ -294,7 +294,7 @@ async def test_only_the_writer_of_the_epoch_is_heard(tmp_path, btrfs_pool):
 
 
 async def test_a_handover_does_not_leave_the_files_of_a_deploy_behind(tmp_path, btrfs_pool, monkeypatch):
-    monkeypatch.setattr(handover, "STOPPING_PATIENCE_S", 0.0)
+    monkeypatch.setattr(handover, "STOPPING_TIMEOUT_S", 0.0)
     async with open_site(tmp_path, btrfs_pool) as site:
         a, _ = await site.add("ab")
         await site.create(a)
@@ -323,7 +323,7 @@ async def test_a_writer_that_keeps_its_volume_reports_no_copy(tmp_path, btrfs_po
 
 @pytest.mark.parametrize("obstacle", ["image", "stranger"])
 async def test_a_handover_that_would_not_be_whole_is_given_up(tmp_path, btrfs_pool, monkeypatch, obstacle):
-    monkeypatch.setattr(handover, "COPYING_PATIENCE_S" if obstacle == "image" else "STOPPING_PATIENCE_S", 0.0)
+    monkeypatch.setattr(handover, "COPYING_TIMEOUT_S" if obstacle == "image" else "STOPPING_TIMEOUT_S", 0.0)
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)

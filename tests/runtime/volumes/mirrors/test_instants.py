@@ -53,7 +53,7 @@ async def open_busy_rounds(pool, running):
 async def check_rounds(taker, count):
     seen = set()
     while len(seen) < count:
-        taker.note_held("b", {})
+        taker.record_mirror_snapshots("b", {})
         taken = await taker.take("b", trio.current_time())
         first, second, third = (int((taken.snapshots[key].path / "count").read_text()) for key in KEYS)
         assert first >= second >= third >= first - 1
@@ -84,7 +84,9 @@ def running(monkeypatch):
 async def test_busy_volumes_are_of_one_instant(btrfs_pool, running, count, monkeypatch, record_property):
     attempts = []
     monkeypatch.setattr(
-        rounds, "try_instant", lambda *given: attempts.append(instants.try_instant(*given)) or attempts[-1]
+        rounds,
+        "try_consistent_snapshots",
+        lambda *given: attempts.append(instants.try_consistent_snapshots(*given)) or attempts[-1],
     )
     async with open_busy_rounds(await btrfs_pool(), running) as taker:
         await check_rounds(taker, count)
@@ -109,7 +111,7 @@ async def test_containers_are_frozen_on_a_kernel_whose_snapshots_share_no_commit
 
 
 async def test_a_freeze_ends_with_its_block(tmp_path, monkeypatch):
-    monkeypatch.setattr(freezer, "LONGEST_S", 600)
+    monkeypatch.setattr(freezer, "MAX_FREEZE_S", 600)
     switches = [tmp_path / "cgroup.freeze", tmp_path / "freezer.state"]
     async with freezer.freeze(switches):
         assert [switch.read_text() for switch in switches] == ["1\n", "FROZEN\n"]
@@ -118,7 +120,7 @@ async def test_a_freeze_ends_with_its_block(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 async def test_a_freeze_ends_although_the_daemon_stands_still(tmp_path, monkeypatch):
-    monkeypatch.setattr(freezer, "LONGEST_S", 0.05)
+    monkeypatch.setattr(freezer, "MAX_FREEZE_S", 0.05)
     switch = tmp_path / "cgroup.freeze"
     os.mkfifo(switch)
     with open(os.open(switch, os.O_RDWR), buffering=1) as written:  # noqa: ASYNC230

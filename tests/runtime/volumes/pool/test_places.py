@@ -39,22 +39,22 @@ def test_the_setting_never_leaves_a_pool_behind(tmp_path):
     for folder in (directory / "root", first, second):
         folder.mkdir(parents=True)
     with pytest.raises(place.PoolElsewhere, match="expected an existing directory"):
-        place.follow_setting(data, tmp_path / "typo")
-    place.follow_setting(data, first)
+        place.apply_pool_dir(data, tmp_path / "typo")
+    place.apply_pool_dir(data, first)
     (directory / "pool.img").write_text("data")
 
     for setting in (None, first):
-        place.follow_setting(data, setting)
+        place.apply_pool_dir(data, setting)
     with pytest.raises(place.PoolElsewhere, match="move it to"):
-        place.follow_setting(data, second)
+        place.apply_pool_dir(data, second)
     aside = (first / "hivemind-pool").rename(tmp_path / "not mounted")
-    place.follow_setting(data, first)
+    place.apply_pool_dir(data, first)
     assert place.is_detached(directory)
     with pytest.raises(place.PoolElsewhere, match="move it to"):
-        place.follow_setting(data, second)
+        place.apply_pool_dir(data, second)
 
     aside.rename(second / "hivemind-pool")
-    place.follow_setting(data, second)
+    place.apply_pool_dir(data, second)
     assert (directory / "pool.img").read_text() == "data"
 
 
@@ -62,7 +62,7 @@ async def test_on_btrfs_the_pool_is_a_directory(btrfs_pool):
     pool = StoragePool((await btrfs_pool()).root / "data/pool")
     assert (pool.examine().kind, pool.exists) == ("path", False)
     await pool.open()
-    await pool.make_room(MIB)
+    await pool.ensure_free_space(MIB)
     btrfs.create_subvolume(pool.root / "volumes/data")
     assert (pool.exists, pool.file.exists()) == (True, False)
 
@@ -156,14 +156,14 @@ def test_an_engine_must_see_the_mounts(start, uid, problem, tmp_path, monkeypatc
         command = [*start.split(), sys.executable, "-S", "-c", ENGINE, str(uid)]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as engine:
             engine.stdout.readline()
-            found = support.examine(disk / "data/pool", "unix://engine.sock")
+            found = support.detect_support(disk / "data/pool", "unix://engine.sock")
     assert problem in found.problem
     assert found.kind == ("" if problem else "file")
 
 
 def test_a_remote_engine_is_a_note_of_doctor_and_a_problem_once_there_is_data(tmp_path):
-    found = support.examine(tmp_path, "tcp://127.0.0.1:2375")
-    note, problem = (findings.pool("/data/pool", found, has_data=has_data) for has_data in (False, True))
+    found = support.detect_support(tmp_path, "tcp://127.0.0.1:2375")
+    note, problem = (findings.evaluate_pool("/data/pool", found, has_data=has_data) for has_data in (False, True))
     assert (note.level, problem.level) == ("note", "problem")
     assert "reached over the network" in note.text
 
@@ -183,7 +183,7 @@ async def test_a_folder_of_btrfs_that_is_mounted_alone_gets_a_file(btrfs_pool, t
 @pytest.mark.soak
 async def test_a_pool_that_was_full_has_room_for_small_files(btrfs_pool, monkeypatch):
     monkeypatch.setattr(pool_module, "CHECK_S", 0.1)
-    monkeypatch.setattr(pool_module, "_UPKEEP_S", 0.1)
+    monkeypatch.setattr(pool_module, "_MAINTENANCE_INTERVAL_S", 0.1)
     pool = await btrfs_pool(Growth(headroom_bytes=768 * MIB, reserve_bytes=64 * MIB, max_bytes=768 * MIB))
     files = []
     with pytest.raises(OSError, match="No space"):  # noqa: PT012

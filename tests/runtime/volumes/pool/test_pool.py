@@ -49,13 +49,13 @@ async def test_a_file_that_is_still_mounted_elsewhere_gets_no_second_device(btrf
 async def test_a_pool_grows_up_to_its_limit_and_trimming_leaves_no_holes(btrfs_pool):
     pool = await btrfs_pool()
     assert shutil.disk_usage(pool.root).free < 400 * MIB
-    await pool.make_room(400 * MIB)
+    await pool.ensure_free_space(400 * MIB)
     assert shutil.disk_usage(pool.root).free > 400 * MIB
     await trio.run_process(["fstrim", pool.root], check=False, capture_stderr=True)
     assert not image.has_holes(pool.file)
 
     with pytest.raises(OSError, match="cannot grow") as raised:
-        await pool.make_room(2000 * MIB)
+        await pool.ensure_free_space(2000 * MIB)
     assert raised.value.errno == errno.ENOSPC
     assert pool.file.stat().st_size <= SMALL.max_bytes
 
@@ -64,7 +64,7 @@ async def test_a_pool_on_a_full_disk_names_the_disk(btrfs_pool, monkeypatch):
     pool, measure = await btrfs_pool(), disks.measure
     monkeypatch.setattr(disks, "measure", lambda path: Disk(1 << 40, 0) if path == pool.directory else measure(path))
     with pytest.raises(OSError, match=f"cannot grow: free or enlarge the disk of {pool.directory}, or delete"):
-        await pool.make_room(400 * MIB)
+        await pool.ensure_free_space(400 * MIB)
 
 
 @pytest.mark.parametrize(("listed", "is_small"), [("4096 65536\n", True), ("65536\n", False), (None, False)])

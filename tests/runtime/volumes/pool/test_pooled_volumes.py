@@ -279,7 +279,7 @@ async def test_a_limit_costs_no_quotas_until_the_pool_can_reach_it(world, host):
     data = await host.mount("data")
     assert quotas.read_usage(data) is None
 
-    await host.pool.make_room(700 * MIB)
+    await host.pool.ensure_free_space(700 * MIB)
     with (data / "large").open("wb") as file, pytest.raises(OSError, match="quota exceeded"):
         os.posix_fallocate(file.fileno(), 0, 600 * MIB)
     await host.clean()

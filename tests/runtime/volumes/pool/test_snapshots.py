@@ -256,11 +256,11 @@ async def test_a_deploy_waits_for_the_snapshot_of_another_node_but_never_fails_w
 
     async def take():
         await owner.take_for_deploys()
-        starter.note_state()
+        starter.on_state_change()
 
     monkeypatch.setattr(host.provider, "create_from", create_with_fault)
-    monkeypatch.setattr(update_snapshots, "POINT_WAIT_S", 0 if fault == "late" else 600)
-    starter.note_state()
+    monkeypatch.setattr(update_snapshots, "RECOVERY_POINT_WAIT_S", 0 if fault == "late" else 600)
+    starter.on_state_change()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(take)
         await creating.wait()

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import trio
 
-from hivemind.node.parts import Parts
+from hivemind.node.parts import Components
 from hivemind.reboots import machine
 from runtime.backups.repository.repository import Repository
 from tests.sim.cluster.histories.commands import (
@@ -345,13 +345,13 @@ class _SimulatedRun(Run):
             await trio.sleep(_FETCH_S if trio.current_time() < record.closing_s else 0)
             return await restore_files(*arguments, **options)
 
-        def note_replica(parts: Parts, core: Any, membership: Any) -> None:
+        def note_replica(parts: Components, core: Any, membership: Any) -> None:
             make_parts(parts, core, membership)
             self._replicas[core.node_id] = parts.api.services.deps.replica
 
         self._replicas: dict[str, Any] = {}
-        make_parts = Parts.__init__
-        patch.setattr(Parts, "__init__", note_replica)
+        make_parts = Components.__init__
+        patch.setattr(Components, "__init__", note_replica)
         patch.setattr(Repository, "restore_files", fetch_slowly)
         patch.setattr(machine, "run_command", self._order_reboot)
         # The simulated engine runs the program that has the image's name.

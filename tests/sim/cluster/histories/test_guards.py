@@ -42,7 +42,7 @@ GUARDS = {
         "migration-runs-once",
         "1 plain+; deploy; settle; rollback",
     ),
-    "api.deploy_engine.stages:hold_back": (nothing, "no-gap", "1 plain; deploy rename broken"),
+    "api.deploy_engine.stages:plan_first_stage": (nothing, "no-gap", "1 plain; deploy rename broken"),
     "api.deploy_engine.second_writers:check_writers": (empty, "one-writer", "1 plain; deploy rename rename-db"),
     "consensus.apply.volume:used_by": (nothing, "data-stays", "1 plain; volume-rm; wait 5; restart"),
     "hivemind.orchestrator.stack_deploys:_may_roll_back": (nothing, "deploy-is-atomic", "1 plain; deploy broken db"),
