@@ -16,6 +16,7 @@ restores/    saves stack objects to recovery points, and restores them
 routes/      the routes, one file per resource type
 site/        the paths outside of ``/api``
 specs/       validates app and job specs, fills in defaults, and produces warnings
+stacks/      operations on stacks: deploys, rollbacks, settings, adoption and the catalog
 views/       the API representations of resources
 app.py       the ASGI application; socket_app.py: its WebSockets, on Quart
 catalog.py   the list of all routes and WebSockets

@@ -35,7 +35,7 @@ from api.resources.memo import Memo
 from api.resources.route import Route, RouteTable
 from api.site import acme_challenges, install, logos, registry, static
 from api.views.health_counts import HealthCounts
-from consensus.replica.challenges import PREFIX, AcmeChallenges
+from consensus.replica.acme_challenges import PREFIX, AcmeChallenges
 from runtime.registry.messages import RegistryRequest, RegistryResponse
 
 if TYPE_CHECKING:

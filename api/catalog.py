@@ -9,7 +9,7 @@ from api.dispatch.sockets import SocketRoute
 from api.graphql import routes as graphql
 from api.resources.route import Route, RouteTable
 from api.routes import batch, docs, exec, requests, stream
-from api.routes.nouns import MODULES
+from api.routes.resource_types import MODULES
 
 
 @cache

@@ -1,4 +1,5 @@
-"""The API's dependencies on the rest of the daemon. `hivemind/node/api_deps.py` provides them; tests use fakes.
+"""The API's dependencies on the rest of the daemon. `hivemind/node/components/api_deps.py` provides them; tests use
+fakes.
 
 Reads use the node's replica of the cluster state, and changes go through the Raft proposer. Data that only one node
 has, such as logs and images, is fetched through `Nodes`.
@@ -15,8 +16,8 @@ from msgspec import Struct
 from api.interfaces.cloud import CloudGateway
 from api.interfaces.exports import ExportGateway
 from api.interfaces.installer import Installer
+from api.interfaces.maintenance import ClusterMaintenance
 from api.interfaces.tracing import NoTracer, Tracer
-from api.interfaces.upkeep import ClusterMaintenance
 from consensus import clock
 from consensus.model.app_spec import AppSpec
 from consensus.model.certificate import IssuedCertificate, PemBundle
@@ -28,10 +29,10 @@ from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.builds.gateway import BuildGateway
+from runtime.container_gateway.client import ContainerGateway
 from runtime.engine.image_facts import ImageFacts
 from runtime.engine.registry_login import RegistryLogins
-from runtime.gateway.client import ContainerGateway
-from runtime.node.node_vitals import NodeVitals
+from runtime.node.resource_sample import NodeVitals
 from runtime.peers.nodes import Nodes
 from runtime.registry.messages import RegistryHandler
 from runtime.scanning.gateway import ScanGateway

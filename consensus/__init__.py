@@ -8,7 +8,7 @@ model/       the rows of the replicated state and the values in them
 queries/     State queries that the API, the leader and the nodes share
 raft/        the replicated log
 replica/     one node's state machine: applies entries, takes snapshots, and proposes commands
-rights/      authorization: roles, permissions and their namespaces
+authorization/  authorization: roles, permissions and their namespaces
 store/       the replicated state: immutable tables, their indexes, and the names of their rows
 clock.py     cluster time: the daemon's time source, which tolerates a wrong system clock
 clock_steps.py  records jumps in cluster time, so that they do not count towards the age of data

@@ -28,8 +28,8 @@ peer/           mutual TLS connections between nodes
 observability/  logging and metrics; exports/: export to other systems; alerting/: alert notifications
 
 cli/            the command line; client/: the Python client
-from_checkout/  the subprocess in which a node deploys a stack from git
-watching/       awaits deploys and prints their progress, for cli/ and from_checkout/; terminal/: tables and bars
+git_deploy_worker/  the subprocess in which a node deploys a stack from git
+progress/       awaits deploys and prints their progress, for cli/ and from_checkout/; terminal/: tables and bars
 deploying/      the library that prepares and submits deploys
 dashboard/      the web dashboard at ``/``; manual/: the manual at ``/docs``, built from the Markdown in docs/
 """

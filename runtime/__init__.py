@@ -16,8 +16,8 @@ pipelines/      executes CI/CD pipeline runs
 registry/       the cluster's own image registry
 scanning/       image vulnerability scans
 logs/           keeps log lines that the engine would lose
-history/        recent CPU, memory and network usage
-gateway/        access to the containers of any node: logs, statistics, health and commands
+usage_history/  recent CPU, memory and network usage
+container_gateway/  access to the containers of any node: logs, statistics, health and commands
 network/        published ports, the overlay network between the containers of all nodes, and their DNS names
 addresses/      the floating IP addresses of this node
 proxy/          the HTTP reverse proxy for the apps' domains

@@ -21,13 +21,13 @@ from consensus.model.devices import Holding
 from consensus.model.node import NodeFacts
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Task, TaskStatus
-from consensus.queries.awaited_ports import find_awaited_ports
-from consensus.queries.endings import must_complete
-from consensus.queries.expected_ports import find_expected_ports
-from consensus.queries.hostnames import find_hostname
-from consensus.queries.singletons import needs_listener_check
-from consensus.queries.volume_groups import find_policy, list_task_groups
-from consensus.queries.writers import find_contested_volume, places_successor_early
+from consensus.queries.apps.awaited_ports import find_awaited_ports
+from consensus.queries.apps.dependencies import must_complete
+from consensus.queries.apps.expected_ports import find_expected_ports
+from consensus.queries.apps.hostnames import find_hostname
+from consensus.queries.apps.singletons import needs_listener_check
+from consensus.queries.volumes.volume_groups import find_policy, list_task_groups
+from consensus.queries.volumes.writers import find_contested_volume, places_successor_early
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine, WrittenRows
 from consensus.store.state import State
@@ -39,10 +39,10 @@ from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.engine_watch import EngineWatch
 from runtime.health.prober import Prober
-from runtime.logs.kept_logs import RetainedLogs
+from runtime.logs.retained_logs import RetainedLogs
 from runtime.network.overlay.attachment import Admit, Attach, admit_all, default_network
 from runtime.node.conditions import NodeConditions
-from runtime.supervision.containment import UnitErrorBoundary
+from runtime.supervision.error_boundary import UnitErrorBoundary
 from runtime.supervision.restarts import keep_running
 from runtime.tasks.dependents import wait_for_dependents
 from runtime.tasks.driver import TaskDriver
@@ -54,15 +54,15 @@ from runtime.tasks.port_names import resolve_port_names
 from runtime.tasks.service_links import make_service_links
 from runtime.tasks.status_reporter import StatusReporter
 from runtime.user_urls import UserUrls
-from runtime.volumes.anonymous import AnonymousVolumes
 from runtime.volumes.cleaner import VolumeCleaner, watched_tables
-from runtime.volumes.layer_scans import LayerScanner
+from runtime.volumes.copying.update_snapshots import SnapshotTaker
+from runtime.volumes.layers.layer_scans import LayerScanner
+from runtime.volumes.layers.transfers import DataTransfers
+from runtime.volumes.mounting.anonymous import AnonymousVolumes
+from runtime.volumes.mounting.provider import ProvideFolder, VolumeProvider
+from runtime.volumes.mounting.scratch_manager import ScratchController
+from runtime.volumes.mounting.writer_lock import VolumeWriterLock
 from runtime.volumes.pool.pool import StoragePool
-from runtime.volumes.provider import ProvideFolder, VolumeProvider
-from runtime.volumes.scratch_keeper import ScratchController
-from runtime.volumes.transfers import DataTransfers
-from runtime.volumes.turns import VolumeWriterLock
-from runtime.volumes.update_snapshots import SnapshotTaker
 
 log = structlog.get_logger()
 

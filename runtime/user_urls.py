@@ -22,7 +22,7 @@ import httpx2
 import psutil
 import trio
 
-from consensus.queries.node_addresses import is_node_address
+from consensus.queries.network.node_addresses import is_node_address
 from consensus.store.state import State
 from runtime.outgoing_tls import make_client_context
 

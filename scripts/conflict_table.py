@@ -1,4 +1,4 @@
-"""Writes the table of conflicts (`consensus.queries.operations.RULES`) into the manual."""
+"""Writes the table of conflicts (`consensus.queries.stacks.operations.RULES`) into the manual."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from consensus.model.operation import Activity, Step
-from consensus.queries.operations import RULES
+from consensus.queries.stacks.operations import RULES
 
 PAGE = Path(__file__).parents[1] / "hivemind/docs/reference/overlaps.md"
 STEPS = {

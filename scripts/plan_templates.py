@@ -25,8 +25,8 @@ import structlog
 import trio
 from msgspec import Struct
 
-from api.formats.catalog.folders import COMPOSE, read_templates
-from api.formats.catalog.model import PUBLIC_SOURCES
+from api.stacks.catalog.folders import COMPOSE, read_templates
+from api.stacks.catalog.model import PUBLIC_SOURCES
 from consensus.model.versions import version_id
 from consensus.store.tables import list_keys
 from scripts.template_invariants import DOMAIN, INVARIANTS, Violation, find_broken_promises, find_violations

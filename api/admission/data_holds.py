@@ -1,7 +1,8 @@
 """Rejects API requests that would replace the container of a database whose data is outside its volumes.
 
-Such an app is "held"; see `consensus.queries.data_holds`. A command is evaluated by its effect, so no route needs its
-own check. This also works during an upgrade, while the conflict table must still decide as the previous version does.
+Such an app is "held"; see `consensus.queries.volumes.data_holds`. A command is evaluated by its effect, so no route
+needs its own check. This also works during an upgrade, while the conflict table must still decide as the previous
+version does.
 """
 
 from __future__ import annotations
@@ -10,12 +11,12 @@ from api.http.errors import Conflict
 from consensus.apply import apply_command
 from consensus.apply.data_pins import newest_versions
 from consensus.apply.draft import Draft
+from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.commands import AnyCommand
 from consensus.log.entry import CommandId
 from consensus.log.features import DATA_HOLDS
 from consensus.outcomes import Refusal
-from consensus.queries.data_holds import explain_hold, list_held_apps, list_held_tasks
-from consensus.rights.reach import NamespaceScope
+from consensus.queries.volumes.data_holds import explain_hold, list_held_apps, list_held_tasks
 from consensus.store.state import State
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from api.http.errors import Conflict
 from consensus import commands
 from consensus.model.node import TENANT_LABEL
-from consensus.queries.volume_groups import find_group
+from consensus.queries.volumes.volume_groups import find_group
 from consensus.store.state import State
 
 

@@ -17,8 +17,8 @@ from consensus.log.features import UNIDENTIFIED_ARCHIVES
 from consensus.model.image_scan import ImageScan, describe_gaps, scan_key
 from consensus.model.namespace import Reach
 from consensus.model.security_policy import SecurityPolicy
-from consensus.queries import image_policy
-from consensus.queries.image_policy import IntroducedImages
+from consensus.queries.apps import image_policy
+from consensus.queries.apps.image_policy import IntroducedImages
 from consensus.store.state import State
 from runtime.container_access import GatewayError
 from runtime.scanning.gateway import ScanGateway

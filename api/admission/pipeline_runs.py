@@ -5,7 +5,7 @@ These checks are in addition to the namespace limits of `Identity.reach`.
 
 from __future__ import annotations
 
-from api.admission.host_access.programs import PERMISSION, Author
+from api.admission.host_access.privileged_containers import PERMISSION, Author
 from api.auth.identity import Identity
 from api.auth.run_identity import advise_adoption
 from api.http.errors import PermissionDenied
@@ -13,8 +13,8 @@ from consensus import commands
 from consensus.apply.pipeline_run import runs_of
 from consensus.model.namespace import short
 from consensus.model.ownership import Person
-from consensus.queries import owners
-from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.security import owners
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
 _ALLOWED_REQUESTS = frozenset(

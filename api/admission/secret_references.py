@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from api.http.errors import Unavailable, UnresolvedReference
 from consensus import commands
+from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.namespace import short
@@ -20,11 +21,10 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.secret import SecretUnavailable
 from consensus.model.strategy import Strategy
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import unresolved_references as references
-from consensus.queries.data_uses import list_users
+from consensus.queries.apps import unresolved_references as references
+from consensus.queries.apps.data_uses import list_users
+from consensus.queries.apps.unresolved_references import OpenSecret, Unresolved
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.unresolved_references import OpenSecret, Unresolved
-from consensus.rights.reach import NamespaceScope
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 

@@ -18,11 +18,11 @@ from api.auth.run_identity import identify_run
 from api.catch_up import CatchUp
 from api.deps import Deps
 from api.http.errors import ApiError, AuthenticationFailed, LockedOut, Unavailable
+from consensus.authorization import grants
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.user import User, trace_lineage
-from consensus.queries.provider_users import explain_lapse
-from consensus.queries.second_factors import find_second_factor, must_enrol
-from consensus.rights import grants
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.security.provider_users import explain_lapse
+from consensus.queries.security.two_factor import find_second_factor, must_enrol
 from consensus.store.state import State
 
 PASSWORD_CACHE_TTL_S = 60.0

@@ -6,12 +6,12 @@ from msgspec.structs import replace
 
 from api.auth.identity import Identity, InputLimit, RunScope
 from api.http.errors import PermissionDenied
+from consensus.authorization import grants
+from consensus.authorization.namespace_scope import EVERYWHERE, NamespaceScope
 from consensus.model.access import ANY
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.user import Role
-from consensus.queries import owners
-from consensus.rights import grants
-from consensus.rights.reach import EVERYWHERE, NamespaceScope
+from consensus.queries.security import owners
 from consensus.store.state import State
 
 

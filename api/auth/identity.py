@@ -6,12 +6,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.http.errors import PermissionDenied
+from consensus.authorization.access import CHANGE_NODES, NAMESPACED, Access, RequiredPermission
+from consensus.authorization.grants import Grant
+from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.origin import Origin
 from consensus.model.user import ApiKey
-from consensus.rights.access import CHANGE_NODES, NAMESPACED, Access, RequiredPermission
-from consensus.rights.grants import Grant
-from consensus.rights.reach import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.store.state import State
 
 

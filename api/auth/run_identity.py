@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from api.auth.identity import Identity, RunScope
 from api.auth.run_tokens import RunClaims
 from api.http.errors import AuthenticationFailed
+from consensus.authorization import grants
+from consensus.authorization.access import VIEW_ENV
 from consensus.log.features import OWNERS
 from consensus.model.namespace import format_for_command, short
 from consensus.model.pipeline import Pipeline
 from consensus.model.user import Role
-from consensus.queries import owners
-from consensus.rights import grants
-from consensus.rights.access import VIEW_ENV
+from consensus.queries.security import owners
 from consensus.store.state import State
 
 

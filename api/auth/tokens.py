@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from api.http.errors import AuthenticationFailed
 from consensus.model.user import User
-from consensus.queries.second_factors import is_kept_token
+from consensus.queries.security.two_factor import is_kept_token
 from consensus.store.state import State
 
 _ALGORITHM = "EdDSA"

@@ -2,7 +2,7 @@
 
 app_logs.py            the merged logs of all containers of an app or of a job run
 discovery.py           Prometheus service discovery
-each_node.py           sends a query to one node, or fans it out to all nodes
+fan_out.py             sends a query to one node, or fans it out to all nodes
 exec_socket.py         runs a command in a container over a WebSocket
 former_containers.py   finds removed containers whose logs their nodes still keep
 log_cursor.py          a client's position in a followed log, for resuming on any node

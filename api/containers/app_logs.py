@@ -15,7 +15,7 @@ from consensus.model.task import Task, TaskState
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.container_access import ContainerGone, GatewayError, LogLine, LogSearch
-from runtime.gateway.client import ContainerGateway
+from runtime.container_gateway.client import ContainerGateway
 
 MAX_CONCURRENT_LOGS = 64
 """Maximum number of container logs that are read concurrently. The others wait until one of these ends."""

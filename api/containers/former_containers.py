@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from api.containers.each_node import ask_nodes
+from api.containers.fan_out import ask_nodes
 from api.containers.log_cursor import Notice
 from api.dispatch.call import Call
 from consensus.model.task import Task
 from runtime.container_access import LogLine
-from runtime.gateway.local import FORMER, FormerRequest
+from runtime.container_gateway.local import FORMER, FormerRequest
 from runtime.logs.former_container import FormerContainer
 
 

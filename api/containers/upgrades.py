@@ -5,7 +5,7 @@ Only an upgrade's source node knows its details, and old versions publish nothin
 
 from __future__ import annotations
 
-from api.containers.each_node import NodeProblem, call_nodes
+from api.containers.fan_out import NodeProblem, call_nodes
 from api.interfaces.upgrade import READ_UPGRADE, Upgrade, UpgradeStatus
 from consensus.store.state import State
 from runtime.peers.nodes import Nodes

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.namespace import short
-from runtime.history.usage import Usage, UsageSeries
+from runtime.usage_history.usage import Usage, UsageSeries
 
 MetricValues = list[float | None]
 """One value per interval; null if there is no data."""

@@ -44,6 +44,6 @@ successors.py refuses to delete a serving service whose replacement could not st
 takeovers.py  warns about apps and jobs that leave their stack or Helm release
 variable_access.py  decides whether secret variables may be filled in for a request
 volume_policies.py  the replication and failover settings that a file requests for its volumes
-unresolved.py rejects files that refer to secrets that their namespace lacks
-wanted.py     the desired state of a stack or manifests
+missing_secrets.py rejects files that refer to secrets that their namespace lacks
+desired_state.py  the desired state of a stack or manifests
 """

@@ -19,9 +19,9 @@ from api.deploy_engine.database_specs import (
     mount_password,
     name_volume,
 )
+from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
 from api.deploy_engine.render.passwords import uses_password
 from api.deploy_engine.settings_patch import DatabaseChange, StackSettingsChange
-from api.deploy_engine.wanted import ComposeContent, DesiredObjects
 from api.http.errors import Conflict
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.added_database import IMAGE_LABEL, find_added_volume
@@ -34,8 +34,8 @@ from consensus.model.stack_settings import StackSettings
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.stack_deploys import find_row, is_down
-from consensus.queries.volume_groups import count_pool_hosts, make_database_policy
+from consensus.queries.stacks.stack_deploys import find_row, is_down
+from consensus.queries.volumes.volume_groups import count_pool_hosts, make_database_policy
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 

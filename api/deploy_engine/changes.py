@@ -9,14 +9,15 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import HOOK, ComposeContent, DesiredObjects, Owner
 from api.deploy_engine.moves import Endpoints, list_moving
 from api.deploy_engine.notes import Note
 from api.deploy_engine.volume_policies import describe_policy, list_policy_changes
-from api.deploy_engine.wanted import HOOK, ComposeContent, DesiredObjects, Owner
 from api.dispatch.batch import Operation
 from api.specs.image_pins import unpin
 from consensus.apply.naming import as_written
 from consensus.apply.stack_rollouts import find_running_deployment, find_target_spec
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.log.features import ENDING_APPS, STACK_STATES
 from consensus.model.anonymous_volume import upgraded
 from consensus.model.app import App
@@ -31,15 +32,14 @@ from consensus.model.versions import encode_as_text, version_id
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
-from consensus.queries.data_holds import explain_hold, is_held
-from consensus.queries.database_passwords import find_following_server
-from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
-from consensus.queries.migrations import needs_request
+from consensus.queries.apps import data_uses
+from consensus.queries.apps.dependencies import count_replicas_at_start, is_stopped, list_ended_replicas
+from consensus.queries.apps.new_versions import awaits_version
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.new_versions import awaits_version
-from consensus.queries.volume_groups import find_policy
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.stacks.database_passwords import find_following_server
+from consensus.queries.stacks.migrations import needs_request
+from consensus.queries.volumes.data_holds import explain_hold, is_held
+from consensus.queries.volumes.volume_groups import find_policy
 from consensus.store.names import find_key, find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled

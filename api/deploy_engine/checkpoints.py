@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange
+from api.deploy_engine.desired_state import HOOK
 from api.deploy_engine.stages import FirstStage, Plan, plan_adoption_stage
-from api.deploy_engine.wanted import HOOK
 from api.repeatable import RANDOM
 from api.views.stack import find_files_secret
 from consensus.apply.naming import as_written
@@ -16,10 +16,16 @@ from consensus.apply.stack_objects import list_succeeded, map_stopped
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import StackDeployStatus
-from consensus.queries.stack_deploys import find_checkpoint, find_row, find_settings_version, is_broken, list_deploys
-from consensus.queries.stack_drift import list_members
-from consensus.queries.stack_rendering import find_rendering
-from consensus.queries.stack_state import find_current_deploy
+from consensus.queries.stacks.stack_deploys import (
+    find_checkpoint,
+    find_row,
+    find_settings_version,
+    is_broken,
+    list_deploys,
+)
+from consensus.queries.stacks.stack_drift import list_members
+from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 Names = Mapping[str, Sequence[str]]

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import DesiredObjects
 
 _CIPHERTEXT = re.compile(r"ENC\[AES256_GCM,data:[A-Za-z0-9+/=]*,iv:[A-Za-z0-9+/=]+,tag:[A-Za-z0-9+/=]+,type:\w+\]")
 _REFUSAL = "is ciphertext of SOPS: only whole env files, files of secrets and values of charts are decrypted"

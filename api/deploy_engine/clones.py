@@ -10,9 +10,9 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
 from api.deploy_engine.previews import make_local
-from api.deploy_engine.wanted import DesiredObjects
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.host_access import added_capabilities, host_access, loosening_options

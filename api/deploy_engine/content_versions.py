@@ -11,13 +11,13 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange, as_request
+from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
 from api.deploy_engine.equivalence import GENERATED, ReadSecret
-from api.deploy_engine.wanted import ComposeContent, DesiredObjects
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.versions import Versioned, version_id
-from consensus.queries.data_uses import FIELDS, list_data_mounts, list_users, map_data_mounts
-from consensus.queries.stack_deploys import find_row
+from consensus.queries.apps.data_uses import FIELDS, list_data_mounts, list_users, map_data_mounts
+from consensus.queries.stacks.stack_deploys import find_row
 from consensus.store.state import State
 
 Versions = dict[tuple[str, str], int]

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.admission.host_access.programs import Author
+from api.admission.host_access.privileged_containers import Author
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.held_services import find_applied_rendering
 from api.deploy_engine.stages import FirstStage, Plan
@@ -19,11 +19,13 @@ from consensus.model.ownership import Person
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeployAuthor, DeploySource, ObjectChange, StackDeploy
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.queries.stacks.stack_deploys import find_newest_deploy
 from consensus.store.state import State
 
 MEMBER_KINDS = {"app": "apps", "job": "jobs", "network-policy": "policies"}
-"""The kinds of objects that a rollback restores, mapped to their field names in `Wanted` and `ReplacedObjects`."""
+"""The kinds of objects that a rollback restores, mapped to their field names in `DesiredObjects` and
+`ReplacedObjects`.
+"""
 _IMAGE_FIELDS = ("image_digest", "image_architectures")
 
 

@@ -18,6 +18,7 @@ from api.deploy_engine.changes import (
     plan_deletions,
 )
 from api.deploy_engine.content_versions import find_held_versions, keep_held_versions, record_versions
+from api.deploy_engine.desired_state import DesiredObjects, Owner
 from api.deploy_engine.digests import plan_with_digests
 from api.deploy_engine.endpoints import adapt_endpoints, adapt_port_modes
 from api.deploy_engine.equivalence import keep_equivalent
@@ -25,6 +26,7 @@ from api.deploy_engine.execution import Deployed, DeployedObject, describe_objec
 from api.deploy_engine.fields import PlanFields
 from api.deploy_engine.layer_data import warn_of_layer_data
 from api.deploy_engine.losses import warn_of_losses
+from api.deploy_engine.missing_secrets import refuse_unresolved
 from api.deploy_engine.notes import Note
 from api.deploy_engine.older_mounts import downgrade_mounts
 from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
@@ -37,9 +39,7 @@ from api.deploy_engine.stages import Plan
 from api.deploy_engine.submission import UNRECORDED, Submission, must_queue, predict_stops, submit
 from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.takeovers import warn_of_takeovers
-from api.deploy_engine.unresolved import refuse_unresolved
 from api.deploy_engine.volume_policies import describe_policy_effects
-from api.deploy_engine.wanted import DesiredObjects, Owner
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, Overtaken, translate_refusal
@@ -50,6 +50,7 @@ from api.specs.engine_warnings import warn_of_domain_ports, warn_of_ignored_sett
 from api.specs.port_warnings import warn_of_host_mode
 from api.specs.secret_values import has_value
 from api.views.guard_warnings import warn_of_placement
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.log.features import (
     ANONYMOUS_VOLUMES,
     DATABASES,
@@ -63,8 +64,7 @@ from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
 from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.stack_deploys import find_newest_deploy, find_settings_version
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
+from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_settings_version
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 

@@ -1,4 +1,4 @@
-"""Resolves a deploy's image tags to digests. `api.specs.kept_images` decides when the running digests are kept."""
+"""Resolves a deploy's image tags to digests. `api.specs.retained_digests` decides when the running digests are kept."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange
+from api.deploy_engine.desired_state import DesiredObjects, Owner
 from api.deploy_engine.stages import Stage
-from api.deploy_engine.wanted import DesiredObjects, Owner
 from api.dispatch.call import Call
 from api.specs import image_pins
 from api.specs.identical_images import keep_digests_if_identical
 from api.specs.image_pins import W, list_followed_images, list_unresolved_images
-from api.specs.kept_images import RunningImages, changes_only_routes, is_from_catalog
-from api.specs.side_by_side import run_for_each
+from api.specs.parallel_image_lookup import run_for_each
+from api.specs.retained_digests import RunningImages, changes_only_routes, is_from_catalog
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec

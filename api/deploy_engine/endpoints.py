@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import DesiredObjects
 from consensus.log.features import FIELDS_SINCE, PUBLISH_MODES
 from consensus.model.http_route import HttpRoute
-from consensus.queries.endpoints import STABLE_ADDRESSES
+from consensus.queries.network.endpoints import STABLE_ADDRESSES
 from consensus.store.state import State
 
 

@@ -13,8 +13,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange, as_request
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.substitutions import is_variable_mount, list_references_of, map_texts
-from api.deploy_engine.wanted import DesiredObjects
 from api.specs.image_pins import unpin
 from consensus.apply.manual_changes import follow_newest, normalize
 from consensus.model.app_spec import AppSpec
@@ -24,9 +24,9 @@ from consensus.model.mounts import DataMount
 from consensus.model.secret_references import EXPANDED_FIELDS, expand
 from consensus.model.spec_merge import apply_changes, list_differences
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
-from consensus.queries.new_versions import find_new_versions
-from consensus.queries.stack_deploys import find_row
+from consensus.queries.apps import data_uses
+from consensus.queries.apps.new_versions import find_new_versions
+from consensus.queries.stacks.stack_deploys import find_row
 from consensus.store.state import State
 
 ReadSecret = Callable[[str, int], bytes | None]

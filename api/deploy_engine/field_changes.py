@@ -13,9 +13,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import convert_or_note
 from api.deploy_engine.notes import Note
 from api.deploy_engine.settings_patch import ServiceChange, SpecEdit, StackSettingsChange
-from api.deploy_engine.wanted import convert_or_note
 from api.http.errors import InvalidRequest, NotFound
 from consensus.apply.manual_changes import normalize
 from consensus.model.app_spec import AppSpec

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.render.extensions import extend_service
 from api.deploy_engine.settings_patch import ServiceChange, StackSettingsChange
-from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import refuse_problems
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.job import JobSpec

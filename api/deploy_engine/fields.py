@@ -17,7 +17,7 @@ from consensus.model.container import HIDDEN
 from consensus.model.namespace import short
 from consensus.model.versions import version_id
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
+from consensus.queries.apps import data_uses
 from consensus.store.state import State
 
 _MIN_REDACTED_LENGTH = 8

@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import DesiredObjects
 from consensus.apply.naming import as_written
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app_spec import AppSpec, Port

@@ -19,9 +19,9 @@ from api.deploy_engine.substitutions import mount_variable, name_references
 from api.dispatch.batch import RecordWrite
 from api.dispatch.call import Call
 from api.resources.names import get_read_need
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.model.secret_references import REFERENCE
 from consensus.model.stack_settings import StackSettings
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
 
 
 def permit_generated_secrets(call: Call, planned: Sequence[PlannedChange]) -> list[PlannedChange]:

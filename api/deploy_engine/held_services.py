@@ -1,4 +1,4 @@
-"""Records that a deploy skipped the databases that are on hold (see `consensus.queries.data_holds`)."""
+"""Records that a deploy skipped the databases that are on hold (see `consensus.queries.volumes.data_holds`)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from consensus.apply.manual_changes import follow_newest, list_changed_fields
 from consensus.apply.naming import as_written
 from consensus.model.namespace import short
 from consensus.model.stack_rendering import Rendering, Unapplied
-from consensus.queries.data_holds import list_held_apps
+from consensus.queries.volumes.data_holds import list_held_apps
 
 
 def find_applied_rendering(plan: Plan) -> Rendering | None:

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.stages import Plan
 from api.dispatch.call import Call
-from api.specs.side_by_side import run_for_each
-from api.views.stack_layers import (
+from api.specs.parallel_image_lookup import run_for_each
+from api.views.writable_layer_data import (
     StackLayerData,
     advise_persisting_data,
     describe_data_paths,
@@ -31,8 +31,10 @@ from consensus.model.data_paths import is_within
 from consensus.model.namespace import short
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import Task
-from consensus.queries.copy_records import is_lost_or_removed
-from consensus.queries.data_transfers import (
+from consensus.queries.apps.data_uses import map_data_mounts
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.data_transfers import (
     explain_no_copy,
     explain_no_filling,
     find_stored_source,
@@ -41,8 +43,6 @@ from consensus.queries.data_transfers import (
     list_mounted_paths,
     list_replicas_with_containers,
 )
-from consensus.queries.data_uses import map_data_mounts
-from consensus.queries.stack_deploys import find_row
 from consensus.store.state import State
 from runtime.container_access import ContainerGone, GatewayError, LayerData
 

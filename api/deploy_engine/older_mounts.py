@@ -6,8 +6,8 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import DesiredObjects
 from consensus.log.features import PROJECT_MOUNTS
 from consensus.model.side_container import SideContainer
 from consensus.model.workload import WorkloadSpec

@@ -22,6 +22,7 @@ from api.deploy_engine.settings_store import (
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.resources.names import get_read_need
+from consensus.authorization.access import VIEW_ENV
 from consensus.commands import AnyCommand, CreateSecret, UpdateSecret
 from consensus.log.features import ONE_VARIABLE_STORE, STACK_SETTINGS
 from consensus.model.app_spec import STACK_LABEL
@@ -29,9 +30,8 @@ from consensus.model.ownership import lowest_permission_level
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.secret import Secret
 from consensus.model.stack_settings import SETTINGS_SECRET, GitVariables, StackSettings
-from consensus.queries.authors import find_author_permissions
-from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.rights.access import VIEW_ENV
+from consensus.queries.security.authors import find_author_permissions
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
 
 
 def keep_variables(call: Call, stack: str, config: PipelineStack) -> PipelineStack:

@@ -12,13 +12,13 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import DesiredObjects
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import AUTO, OFF, WILDCARD, HttpRoute
 from consensus.model.preview import make_label
 from consensus.model.volume import Volume
-from consensus.queries.previews import find_settings
+from consensus.queries.stacks.previews import find_settings
 from consensus.store.state import State
 
 _HTTP_PORTS = (80, 8080, 8000, 3000, 5000)

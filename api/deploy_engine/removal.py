@@ -9,15 +9,15 @@ from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AnyCommand, DeleteApp, DeleteJob, DeletePipeline
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
-from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.stack_property import list_copied, list_owned_objects
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.apps import data_uses
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.owned_objects import list_copied, list_owned_objects
 from consensus.store.tables import list_keys
 
 _DATA = {

@@ -16,7 +16,9 @@ from msgspec.structs import replace
 from api.deploy_engine.added_databases import keep_database_images, list_absent_databases, provide_databases
 from api.deploy_engine.ciphertext import find_ciphertext
 from api.deploy_engine.clones import adapt_to_clone
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.free_ports import assign_free_ports
+from api.deploy_engine.missing_secrets import find_unresolved
 from api.deploy_engine.notes import Note
 from api.deploy_engine.previews import adapt_to_preview
 from api.deploy_engine.render.stack import Rendered, Source, render
@@ -30,13 +32,12 @@ from api.deploy_engine.substitutions import (
     replace_values,
     warn_of_exposed_secrets,
 )
-from api.deploy_engine.unresolved import find_unresolved
-from api.deploy_engine.wanted import DesiredObjects
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied
 from api.resources.names import get_read_need
 from api.specs import image_pins
 from api.specs.stored_inputs import limit_to_author_permissions
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.log.features import SECRET_REFERENCES, STACK_SETTINGS, STORED_SOURCES
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_pin import digests_by_image
@@ -44,10 +45,9 @@ from consensus.model.job import JobSpec
 from consensus.model.secret_references import PREFIX, VARIABLES_SECRET
 from consensus.model.stack_rendering import Rendering, StoredSource, Unapplied
 from consensus.model.stack_settings import StackSettings
-from consensus.queries.data_uses import list_data_mounts
-from consensus.queries.stack_deploys import find_row
-from consensus.queries.unresolved_references import describe
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.apps.data_uses import list_data_mounts
+from consensus.queries.apps.unresolved_references import describe
+from consensus.queries.stacks.stack_deploys import find_row
 from consensus.store.state import State
 
 W = TypeVar("W", AppSpec, JobSpec)

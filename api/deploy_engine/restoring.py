@@ -9,9 +9,9 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange, as_request, pins_to_request, plan_changes, plan_deletions
+from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.stages import Plan
-from api.deploy_engine.wanted import ComposeContent, DesiredObjects
 from consensus.apply.manual_changes import list_changed_fields
 from consensus.apply.naming import as_written
 from consensus.apply.stack_objects import list_rows
@@ -24,11 +24,11 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import Unapplied
 from consensus.model.stack_state import CurrentDeploy
-from consensus.queries import data_uses
-from consensus.queries.endings import is_stopped, was_one_shot
-from consensus.queries.stack_deploys import find_row, is_migration, list_deploys
-from consensus.queries.stack_rendering import find_rendering
-from consensus.queries.stack_state import find_current_deploy, has_completed, has_succeeded
+from consensus.queries.apps import data_uses
+from consensus.queries.apps.dependencies import is_stopped, was_one_shot
+from consensus.queries.stacks.stack_deploys import find_row, is_migration, list_deploys
+from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.stacks.stack_state import find_current_deploy, has_completed, has_succeeded
 from consensus.store.state import State
 
 T = TypeVar("T")

@@ -14,7 +14,7 @@ from consensus.model.namespace import short
 from consensus.model.spec_merge import list_differences, name_field
 from consensus.model.stack_rendering import Rendering
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row
 from consensus.store.state import State
 
 

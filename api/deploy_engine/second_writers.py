@@ -2,7 +2,7 @@
 
 Deploys, rollbacks and restores of all formats use this check. It compares the planned apps and jobs with those that the
 plan leaves unchanged, for whatever reason. Apps and jobs that the plan deletes or updates are safe, because they stop
-before their successors start (`consensus.queries.writers`).
+before their successors start (`consensus.queries.volumes.writers`).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from functools import cache, partial
 from msgspec import Struct
 
 from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.wanted import HOOK, PROJECT_LABEL, MountPaths
+from api.deploy_engine.desired_state import HOOK, PROJECT_LABEL, MountPaths
 from api.http.errors import Conflict
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app_spec import STACK_LABEL, AppSpec
@@ -22,9 +22,9 @@ from consensus.model.job import JobSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.restores import is_finished
-from consensus.queries.stack_deploys import find_row
-from consensus.queries.volume_sharing import accepts_writer, map_written, recall_sharing
+from consensus.queries.backups.restores import is_finished
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.volumes.volume_sharing import accepts_writer, map_written, recall_sharing
 from consensus.store.state import State
 
 _IGNORED_HOST_PREFIX = "/etc/"
@@ -47,7 +47,7 @@ class _WriterPair(Struct, frozen=True):
 def check_writers(
     state: State, namespace: str, changes: Sequence[PlannedChange], project: MountPaths | None = None
 ) -> list[str]:
-    """Return warnings about undeclared second writers that `changes` may leave. `project` is `Wanted.project`.
+    """Return warnings about undeclared second writers that `changes` may leave. `project` is `DesiredObjects.project`.
 
     Raises:
         Conflict: a second writer appears to be accidental.

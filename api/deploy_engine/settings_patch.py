@@ -10,9 +10,9 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import OWNER_LABELS
 from api.deploy_engine.route_guards import inherit_guards
 from api.deploy_engine.submission import Timeout
-from api.deploy_engine.wanted import OWNER_LABELS
 from api.views.build_changes import BuildChange
 from consensus.model.app_spec import AppSpec
 from consensus.model.container import env_problems

@@ -41,8 +41,8 @@ from consensus.model.stack_settings import (
     encode_settings,
 )
 from consensus.model.versions import MAX_BYTES
-from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.unresolved_references import OpenSecret
+from consensus.queries.apps.unresolved_references import OpenSecret
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
 DESCRIPTION = "The stack's settings"

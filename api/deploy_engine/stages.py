@@ -13,13 +13,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange, is_present
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.moves import Endpoints, list_moving
-from api.deploy_engine.wanted import DesiredObjects
 from consensus.apply.naming import as_written
 from consensus.model.app_spec import AppSpec
 from consensus.model.stack_checkpoint import ComingPorts
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.volume_sharing import accepts_writer, map_written, recall_sharing
+from consensus.queries.volumes.volume_sharing import accepts_writer, map_written, recall_sharing
 from consensus.store.names import find_key
 from consensus.store.state import State
 

@@ -1,6 +1,6 @@
 """Submits a stack deploy: commits its first changes together with its checkpoint and its deploy record.
 
-The leader does the rest: see `hivemind.orchestrator.stack_deploys`.
+The leader does the rest: see `hivemind.orchestrator.stacks.stack_deploys`.
 """
 
 from __future__ import annotations
@@ -40,15 +40,15 @@ from consensus.model.operation import Activity, Step
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
 from consensus.outcomes import refuse_level
-from consensus.queries.operations import list_conflicts
-from consensus.queries.stack_deploys import (
+from consensus.queries.stacks.operations import list_conflicts
+from consensus.queries.stacks.stack_deploys import (
     find_checkpoint,
     find_newest_deploy,
     find_open_deploy,
     find_row,
     list_deploys,
 )
-from consensus.queries.stack_rendering import find_rendering
+from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -18,8 +18,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.decrypted import NAME_PREFIX
+from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import ComposeContent, DesiredObjects
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.expansion import limit_document, spend

@@ -12,8 +12,8 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.queries.namespaces import WORKLOADS, map_namespaces
-from consensus.queries.resumption import explain_no_start
-from consensus.queries.stack_deploys import find_row
+from consensus.queries.nodes.resumption import explain_no_start
+from consensus.queries.stacks.stack_deploys import find_row
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 

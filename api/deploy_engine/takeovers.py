@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from api.deploy_engine.changes import PlannedChange
+from api.deploy_engine.desired_state import OWNER, Owner
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import OWNER, Owner
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.workload import WorkloadSpec
 

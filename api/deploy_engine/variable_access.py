@@ -8,8 +8,8 @@ from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.substitutions import Variables, name_references
 from api.dispatch.call import Call
 from api.specs.stored_inputs import limit_to_author_permissions
+from consensus.authorization.access import VIEW_ENV
 from consensus.model.secret_references import PREFIX, VARIABLES_SECRET, list_variables
-from consensus.rights.access import VIEW_ENV
 
 
 def select_secret_values(call: Call, namespace: str, document: object, variables: Variables) -> dict[str, str]:

@@ -10,7 +10,7 @@ from api.formats.compose.loader.errors import ComposeError
 from consensus.model.expansion import TooLarge
 from consensus.model.secret import Secret
 from consensus.model.stack_settings import StackSettings
-from consensus.queries.unresolved_references import OpenSecret
+from consensus.queries.apps.unresolved_references import OpenSecret
 from consensus.store.state import State
 
 

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from api.deploy_engine.desired_state import DesiredObjects, convert_or_note
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import DesiredObjects, convert_or_note
 from consensus.model.namespace import format_for_command, short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import MIN_NODES_TO_FENCE, SYNC_INTERVAL_S, PolicyRequest, VolumePolicy
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.replica_volumes import OWNER
-from consensus.queries.volume_groups import (
+from consensus.queries.volumes.replica_volumes import OWNER
+from consensus.queries.volumes.volume_groups import (
     count_copies,
     count_pool_hosts,
     find_companions,

@@ -10,13 +10,13 @@ audit_objects.py   names the objects of a command for the audit log
 handling.py        runs a handler, and retries it after a conflict with a concurrent write
 idempotency.py     replays the first successful response for a retry with the same Idempotency-Key
 leaderless.py      the requests that work without a leader
-noun_routes.py     the generic list and get routes of a resource type
+resource_routes.py  the generic list and get routes of a resource type
 own_term.py        lets the leader confirm its leadership by committing the write itself
 repositories.py    gives handlers access to the backup repository
-plain_noun.py      CRUD routes for resource types that are created, replaced and deleted as a whole
+crud_resource.py   CRUD routes for resource types that are created, replaced and deleted as a whole
 request_context.py  what is stored about an idempotent request, and who may replay its response
 response_store.py  replicates the responses for retries
 request_socket.py  API requests over one WebSocket
 sockets.py         the WebSocket routes, and the checks before a WebSocket is accepted
-turns.py           makes requests that replace a volume's data wait for conflicting operations
+operation_lock.py  makes requests that replace a volume's data wait for conflicting operations
 """

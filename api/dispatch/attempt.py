@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.model.origin import OnceRecord
-from consensus.replica.unanswered import Transition
+from consensus.replica.pending_responses import Transition
 from consensus.store.state import State
 
 

@@ -37,6 +37,8 @@ from api.http.responses import JSON, Response, encode
 from api.resources.names import NameResolver
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
+from consensus.authorization.access import Access
+from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE
 from consensus.commands import AnyCommand, Batch
 from consensus.log.entry import CommandId
 from consensus.model.expansion import MAX_RESPONSE_BYTES
@@ -44,8 +46,6 @@ from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
 from consensus.model.ownership import AuthorRights
 from consensus.outcomes import AnyOutcome, Batched, Refusal
-from consensus.rights.access import Access
-from consensus.rights.reach import EVERYWHERE, NOWHERE
 from consensus.store.state import State
 
 MAX_DEPTH = 4

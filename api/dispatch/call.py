@@ -17,7 +17,7 @@ from api.admission import image_checks, numbers
 from api.admission.data_holds import admit_holds
 from api.admission.data_placement import admit_placement
 from api.admission.host_access.admission import admit
-from api.admission.host_access.programs import Author
+from api.admission.host_access.privileged_containers import Author
 from api.admission.pipeline_runs import admit_commit, admit_from_run, admit_variables
 from api.admission.secret_references import admit_references
 from api.auth.authenticator import Authenticator
@@ -44,13 +44,14 @@ from api.resources import listing as lists
 from api.resources.memo import Memo
 from api.resources.names import FilterNameResolver, NameResolver
 from api.resources.node_names import resolve_in_body, resolve_in_query
-from api.resources.noun import ReadContext
 from api.resources.ordered_keys import OrderedKeys
+from api.resources.resource_type import ReadContext
 from api.resources.route import Route, RouteTable
 from api.views.container import ContainerItem
 from api.views.health_counts import HealthCounts
 from consensus.apply.draft import Draft
 from consensus.apply.origin import apply_entry, check_guard
+from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.commands import AnyCommand, Batch
 from consensus.log.entry import CommandId, Entry
 from consensus.log.features import OWNERS, TRACES
@@ -61,7 +62,6 @@ from consensus.model.ownership import AuthorRights
 from consensus.model.task import Task
 from consensus.outcomes import AnyOutcome, Refusal
 from consensus.queries.namespaces import map_namespaces
-from consensus.rights.reach import NamespaceScope
 from consensus.steps import run_steps
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State

@@ -35,11 +35,11 @@ from api.resources import etags, listing
 from api.resources.names import NameResolver
 from api.resources.route import Route
 from api.resources.subject import Subject
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
+from consensus.authorization.namespace_scope import EVERYWHERE, NamespaceScope
 from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.model.expansion import limit_request
 from consensus.model.namespace import NAME_PATTERN
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
-from consensus.rights.reach import EVERYWHERE, NamespaceScope
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace
 

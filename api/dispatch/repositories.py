@@ -11,7 +11,7 @@ from api.deps import Deps
 from api.dispatch.call import Call
 from api.http.errors import Conflict
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.queries.stack_backups import explain_suspension, get_stack_backup
+from consensus.queries.backups.stack_backups import explain_suspension, get_stack_backup
 from runtime.backups.checks import CHECK_BACKUPS, REQUEST_WAIT_S
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.repository import Repository

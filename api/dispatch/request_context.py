@@ -15,9 +15,9 @@ from api.deps import Deps
 from api.dispatch.call import Call
 from api.http.errors import Conflict, PermissionDenied, Unavailable
 from api.http.responses import Raw
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
-from consensus.rights.grants import Grant
-from consensus.rights.reach import EVERYWHERE, NamespaceScope
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
+from consensus.authorization.grants import Grant
+from consensus.authorization.namespace_scope import EVERYWHERE, NamespaceScope
 from consensus.store.tables import find_namespace
 
 OTHER_REQUEST = "the Idempotency-Key was used for another request"

@@ -14,13 +14,13 @@ from api.auth.identity import Identity
 from api.auth.rate_limits import EXEMPT_USER_AGENT
 from api.dispatch.call import Services
 from api.dispatch.dispatcher import Caller, Dispatcher, authorise
-from api.http.hypercorn_fixes.early_answers import SEND_RAW
+from api.http.hypercorn_fixes.early_responses import SEND_RAW
 from api.http.parameter import NAMESPACE, Parameter
 from api.http.query import Query
 from api.resources.names import NameResolver
 from api.resources.subject import Subject
-from consensus.rights.access import Access, RequiredPermission
-from consensus.rights.reach import NamespaceScope
+from consensus.authorization.access import Access, RequiredPermission
+from consensus.authorization.namespace_scope import NamespaceScope
 
 if TYPE_CHECKING:
     from quart.wrappers import Websocket

@@ -13,13 +13,13 @@ from msgspec import Struct
 
 from api.http.errors import InvalidRequest
 from api.resources.names import FilterNameResolver
+from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.event import Event, EventType
 from consensus.model.namespace import short
 from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS
 from consensus.replica.events import Gap
 from consensus.replica.follow import format_event_id, resume_position
 from consensus.replica.state_machine import StateMachine
-from consensus.rights.reach import NamespaceScope
 from consensus.store.state import State
 from consensus.store.tables import TABLES
 

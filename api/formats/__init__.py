@@ -3,7 +3,6 @@
 The CLI imports the loaders, so this module and the `__init__` modules of its subpackages import nothing.
 
 compose/       compose projects as stacks: apps, volumes, secrets and configs in their own namespace
-catalog/       Coolify and Dokploy templates as stacks
 detection/     detects the type of project in a folder, and generates files if it has no compose file
 helm/          Helm chart repositories and releases
 kubernetes/    Kubernetes manifests as apps, jobs, volumes, secrets, config files and network policies

@@ -1,6 +1,6 @@
 """The GraphQL API for querying all resources (graphql-core, spec of October 2021).
 
-schema.py      the resource types in routes/nouns.py as GraphQL types, and the links between them
+schema.py      the resource types in routes/resource_types.py as GraphQL types, and the links between them
 singletons.py  the cluster, its health, the overlay network, and events
 types.py       generates GraphQL types from the API's Structs
 context.py     the data that the resolvers of one query share: one State and one client

@@ -13,7 +13,7 @@ from api.auth.identity import Identity
 from api.deps import Deps, MemberView
 from api.events.feed import EventItem
 from api.http.errors import ApiError, InvalidRequest, NotFound
-from api.resources.noun import ReadContext
+from api.resources.resource_type import ReadContext
 from api.routes.cluster import ClusterAnswer, describe_cluster
 from api.routes.images import ImageItem
 from consensus.store.state import State

@@ -28,7 +28,7 @@ from api.graphql.context import QueryContext
 from api.graphql.schema import schema
 from api.graphql.singletons import VIEW_EVENTS
 from api.http.errors import InvalidRequest, translate
-from api.resources.mirror_survey import LIST_TIMEOUT_S
+from api.resources.mirror_probes import LIST_TIMEOUT_S
 from api.routes.images import list_node_images
 from runtime.container_access import GatewayError
 

@@ -27,7 +27,7 @@ from graphql import (
 )
 
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT
-from api.routes.nouns import RESOURCE_TYPES
+from api.routes.resource_types import RESOURCE_TYPES
 from consensus.model.expansion import MAX_RESPONSE_BYTES, MAX_VALUES, Allowance, TooLarge
 
 MAX_DEPTH = 10

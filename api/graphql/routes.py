@@ -11,7 +11,7 @@ from api.dispatch.sockets import SocketCall, SocketRoute
 from api.http.errors import InvalidRequest
 from api.http.responses import JSON, Raw, encode
 from api.resources.route import Route
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 
 
 class GraphQLBody(Struct, frozen=True):

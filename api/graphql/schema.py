@@ -25,7 +25,7 @@ from api.http.query import Query
 from api.resources import listing as lists
 from api.resources.listing import map_fields
 from api.resources.names import FilterNameResolver, NameResolver
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.routes.apps import APP
 from api.routes.backup_schedules import BACKUP_SCHEDULE
 from api.routes.config_files import CONFIG_FILE, ContentAnswer, get_content
@@ -34,7 +34,7 @@ from api.routes.databases import DATABASE
 from api.routes.deployments import DEPLOYMENT
 from api.routes.jobs import JOB, RUN
 from api.routes.nodes import NODE
-from api.routes.nouns import RESOURCE_TYPES
+from api.routes.resource_types import RESOURCE_TYPES
 from api.routes.secrets import SECRET
 from api.routes.services import SERVICE
 from api.routes.stacks import STACK
@@ -46,9 +46,9 @@ from api.views.stack_history import StackHistoryEntry, describe_entry
 from api.views.versions import VersionItem, version_items
 from consensus.encoding.timestamp import format_utc
 from consensus.queries.namespaces import NAMED_TABLES
-from consensus.queries.previews import list_previews
-from consensus.queries.stack_deploys import list_deploys
-from consensus.queries.stack_history import list_entries
+from consensus.queries.stacks.previews import list_previews
+from consensus.queries.stacks.stack_deploys import list_deploys
+from consensus.queries.stacks.stack_history import list_entries
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -27,7 +27,7 @@ from api.views.health_counts import HealthCounts
 from api.views.node import VIEW_CONTAINERS
 from api.views.overlay import OverlayView, overlay_view
 from api.views.reboot import RebootState, make_reboot_state
-from consensus.rights.access import Access, RequiredPermission
+from consensus.authorization.access import Access, RequiredPermission
 
 VIEW_CLUSTER = RequiredPermission(Access.VIEW, "cluster:read")
 VIEW_EVENTS = RequiredPermission(Access.VIEW, "events:read")

@@ -12,7 +12,7 @@ from msgspec import Struct, inspect, structs
 from api.http.body_values import Problems, find_near_json_problems, find_value_problems
 from api.http.errors import InvalidRequest
 from consensus.model.expansion import MAX_DEPTH, TooLarge, check_nesting
-from consensus.model.pattern_words import reword_pattern
+from consensus.model.pattern_errors import reword_pattern
 
 T = TypeVar("T")
 _STEP = re.compile(r"[^.\[\]]+")

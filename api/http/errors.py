@@ -38,8 +38,8 @@ from werkzeug.exceptions import HTTPException
 
 from api.deps import KeyRoundIncomplete, KeyRoundRefused, KeyUnknown
 from api.interfaces.cloud_instance import CloudError, CloudMissing, CloudRefusal
+from api.interfaces.maintenance import LeadershipKept, LeaveRefused
 from api.interfaces.upgrade import UpgradeRefused
-from api.interfaces.upkeep import LeadershipKept, LeaveRefused
 from consensus.log import errors as consensus_errors
 from consensus.model.expansion import TooLarge
 from consensus.outcomes import Refusal, RefusalCode

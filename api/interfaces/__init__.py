@@ -7,5 +7,5 @@ installer.py  serves the install script and the Hivemind build to new machines
 reboots.py    the safety check before machines are rebooted; `hivemind/reboots` serves it
 tracing.py    tracing spans for requests and the work that they cause
 upgrade.py    the RPC services of the node that drives a cluster upgrade
-upkeep.py     cluster maintenance: leadership transfer, node removal and state backups
+maintenance.py  cluster maintenance: leadership transfer, node removal and state backups
 """

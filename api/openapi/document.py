@@ -21,7 +21,7 @@ from api.openapi.schemas import build_schemas
 from api.resources.effects import Effects, classify_effects
 from api.resources.listing import DEFAULT_LIMIT, FIELDS, MAX_LIMIT, Listing, Pagination, map_fields
 from api.resources.route import Route
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 
 _TYPES: Mapping[Kind, dict[str, Any]] = {
     Kind.STRING: {"type": "string"},

@@ -6,7 +6,7 @@ from enum import Enum, auto
 from typing import Any
 
 from api.resources.route import Route
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 
 ROUTES_IGNORING_IDEMPOTENCY_KEY = frozenset(
     {

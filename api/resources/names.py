@@ -21,11 +21,11 @@ from api.http.errors import InvalidRequest, NotFound
 from api.resources.container_names import resolve_container_id
 from api.resources.node_names import NODE_FIELDS, resolve_node
 from api.resources.subject import Subject
+from consensus.authorization.access import Access, RequiredPermission
+from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.address import parse_address
 from consensus.model.namespace import DEFAULT, qualified, short, split
 from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_namespaces
-from consensus.rights.access import Access, RequiredPermission
-from consensus.rights.reach import NamespaceScope
 from consensus.store.names import AmbiguousName, parse_name_filter, resolve_typed_name
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace, list_keys_by_name

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from api.auth.identity import Identity
 from api.http.errors import InvalidRequest
 from api.http.query import Query
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.node import format_node_ids, normalize_host_name, strip_id_suffix
-from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 
 T = TypeVar("T")

@@ -13,7 +13,7 @@ from api.http.parameter import Parameter
 from api.http.responses import Raw, Response, Stream
 from api.resources.listing import Listing
 from api.resources.subject import Subject
-from consensus.rights.access import NAMESPACED, RESOURCES, VERBS, Access, RequiredPermission
+from consensus.authorization.access import NAMESPACED, RESOURCES, VERBS, Access, RequiredPermission
 from consensus.store.tables import NAMESPACED_TABLES
 
 SELF_AUTHENTICATING_PATHS = ("/auth/login", "/auth/sso/start", "/auth/sso/finish", "/cicd/webhooks/{hook_id}")
@@ -175,7 +175,7 @@ def check(routes: Iterable[Route[C]]) -> tuple[Route[C], ...]:
         if route.access > Access.SELF and not _names_permission(route.permission):
             raise RouteTableError(
                 f"{route.name} does not say which permission it needs: got {route.permission!r}, expected one of the"
-                " RESOURCES and VERBS in consensus/rights/access.py"
+                " RESOURCES and VERBS in consensus/authorization/access.py"
             )
         if route.access is Access.PUBLIC and not route.reads and route.path not in SELF_AUTHENTICATING_PATHS:
             raise RouteTableError(f"{route.name} would allow changes without authentication")

@@ -12,5 +12,5 @@ swap.py        converts saved contents to operations and commits them; values.py
 settings.py    saves and restores a stack's settings, including the variables of a git stack
 data_rollback.py  the restore that undoes a deploy together with its migration
 cloning.py     restores a stack into an isolated namespace
-calls.py       the request identities under which the leader executes restores
+request_identity.py  the request identities under which the leader executes restores
 """

@@ -25,12 +25,12 @@ from consensus.model.stack_settings import SETTINGS_SECRET, decode_settings, enc
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import stack_backups
-from consensus.queries.clones import is_in_use
-from consensus.queries.copy_records import list_active_users
-from consensus.queries.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
-from consensus.queries.operations import find_conflict
-from consensus.queries.volume_groups import is_in_pool
+from consensus.queries.backups import stack_backups
+from consensus.queries.backups.clones import is_in_use
+from consensus.queries.network.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
+from consensus.queries.stacks.operations import find_conflict
+from consensus.queries.volumes.copy_records import list_active_users
+from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)

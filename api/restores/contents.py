@@ -20,8 +20,8 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.versions import Versioned, version_id
-from consensus.queries.authors import find_author_permissions
-from consensus.queries.data_uses import list_data_mounts
+from consensus.queries.apps.data_uses import list_data_mounts
+from consensus.queries.security.authors import find_author_permissions
 from consensus.store.state import State
 
 R = TypeVar("R")

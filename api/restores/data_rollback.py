@@ -11,19 +11,19 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from api.dispatch.call import Call
-from api.formats.compose.rollbacks import add_deletions, rely_on_mounted_data
-from api.formats.compose.settings_rollback import restore_settings
 from api.http.errors import Conflict, NotFound
 from api.restores.host_paths import keep_excluded
 from api.restores.settings import put_settings
 from api.restores.submission import make_restore, read_local_contents, read_point
+from api.stacks.rollbacks import add_deletions, rely_on_mounted_data
+from api.stacks.settings.rollback import restore_settings
 from consensus.encoding.timestamp import format_utc
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
 from consensus.model.stack_contents import StackContents
 from consensus.model.stack_deploy import StackDeploy, make_deploy_id
-from consensus.queries.deploy_points import LocalPoint, find_local_point, list_undone_deploys
-from consensus.queries.stack_backups import get_stack_backup, list_uncovered
-from consensus.queries.stack_state import find_current_deploy
+from consensus.queries.backups.deploy_points import LocalPoint, find_local_point, list_undone_deploys
+from consensus.queries.backups.stack_backups import get_stack_backup, list_uncovered
+from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 

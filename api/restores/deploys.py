@@ -14,9 +14,9 @@ from consensus.model.restore import Restore
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents
 from consensus.model.stack_deploy import MigrationStatus, SavedDeploy, StackDeployStatus
-from consensus.queries.migrations import list_running_migrations
-from consensus.queries.stack_deploys import find_open_deploy, list_deploys, list_replicas
-from consensus.queries.stack_rendering import list_unapplied
+from consensus.queries.stacks.migrations import list_running_migrations
+from consensus.queries.stacks.stack_deploys import find_open_deploy, list_deploys, list_replicas
+from consensus.queries.stacks.stack_rendering import list_unapplied
 from consensus.store.state import State
 
 

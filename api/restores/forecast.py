@@ -13,7 +13,7 @@ from api.dispatch.call import Call
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.restore import Restore
-from consensus.queries.claims import make_restore_scope
+from consensus.queries.stacks.claims import make_restore_scope
 from consensus.store.state import State
 from runtime.container_access import GatewayError
 from runtime.images.node import FIND

@@ -14,9 +14,9 @@ from consensus.model.path_patterns import PatternError
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import PathRestore, VolumeRestore
 from consensus.model.stack_contents import StackContents
-from consensus.queries.host_path_backups import NoHolder, find_holder, map_mounted
-from consensus.queries.restores import find_volume, has_data
-from consensus.queries.stack_backups import get_stack_backup, list_volume_patterns
+from consensus.queries.backups.host_path_backups import NoHolder, find_holder, map_mounted
+from consensus.queries.backups.restores import find_volume, has_data
+from consensus.queries.backups.stack_backups import get_stack_backup, list_volume_patterns
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -15,7 +15,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.image import ImageFound, digest_in, pinned
 from consensus.model.job import JobSpec
 from consensus.model.side_container import SideContainer
-from consensus.queries.backup_images import list_external_images
+from consensus.queries.backups.backup_images import list_external_images
 
 W = TypeVar("W", AppSpec, JobSpec)
 C = TypeVar("C", AppSpec, JobSpec, SideContainer)

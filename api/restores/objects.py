@@ -16,8 +16,8 @@ from consensus.model.namespace import short
 from consensus.model.service import Service
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents
-from consensus.queries.restores import is_finished
-from consensus.queries.stack_backups import get_stack_backup
+from consensus.queries.backups.restores import is_finished
+from consensus.queries.backups.stack_backups import get_stack_backup
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 

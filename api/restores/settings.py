@@ -15,8 +15,8 @@ from consensus.model.app_spec import STACK_LABEL
 from consensus.model.ownership import AuthorRights
 from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, encode_settings
-from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.unresolved_references import OpenSecret
+from consensus.queries.apps.unresolved_references import OpenSecret
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
 

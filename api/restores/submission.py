@@ -23,6 +23,7 @@ from api.restores.contents import collect_contents
 from api.restores.forecast import warn_about_blockers, warn_about_lost_nodes
 from api.restores.selection import explain_ambiguous_point, has_same_owner
 from api.restores.swap import SwapPlan, dry_run_swap
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import AnyCommand, BeginRestore
 from consensus.log.features import RESTORES
 from consensus.model.ownership import Person
@@ -33,13 +34,12 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents, decode_contents, seal_contents
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.outcomes import refuse_level
-from consensus.queries.architectures import find_architecture, warn_of_restore
-from consensus.queries.backup_images import describe_gaps, list_external_images
-from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.restore_progress import SYSTEM
-from consensus.queries.restores import find_newest_restore, find_volume, has_data, list_point_volumes
-from consensus.queries.stack_history import describe_reverted_deploys
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
+from consensus.queries.backups.backup_images import describe_gaps, list_external_images
+from consensus.queries.backups.restore_progress import SYSTEM
+from consensus.queries.backups.restores import find_newest_restore, find_volume, has_data, list_point_volumes
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.stack_history import describe_reverted_deploys
+from consensus.queries.volumes.architectures import find_architecture, warn_of_restore
 from consensus.store.state import State
 from runtime.backups.clusters.choice import read_choice
 

@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
 from api.deploy_engine.changes import PlannedChange, plan_changes
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.execution import list_steps
 from api.deploy_engine.reverts import warn_of_lost_routes
 from api.deploy_engine.second_writers import check_writers
-from api.deploy_engine.wanted import DesiredObjects
 from api.deps import CertificateRefused
 from api.dispatch.batch import Operation, dry_run_atomically, run_atomically
 from api.dispatch.call import Call
@@ -32,6 +32,7 @@ from api.restores.settings import plan_saved_settings
 from api.restores.values import ValuePlan
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AnyCommand, BeginSwap, DeleteApp, DeleteJob, FinishSwap
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import STACK_LABEL, AppSpec
@@ -41,9 +42,8 @@ from consensus.model.restore import Restore
 from consensus.model.service import Service, ServiceChange
 from consensus.model.stack_contents import StackContents, seal_contents, unseal_contents
 from consensus.outcomes import Refusal
-from consensus.queries.restores import is_finished, list_removed
-from consensus.queries.stack_deploys import find_row
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.backups.restores import is_finished, list_removed
+from consensus.queries.stacks.stack_deploys import find_row
 from consensus.store.state import State
 
 _CHANGE_POLICIES = RequiredPermission(Access.OPERATE, "network-policies:update")

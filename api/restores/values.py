@@ -23,8 +23,8 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
 from consensus.model.versions import Versioned
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
-from consensus.queries.stack_deploys import find_row
+from consensus.queries.apps import data_uses
+from consensus.queries.stacks.stack_deploys import find_row
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)

@@ -1,6 +1,6 @@
 """The API's routes, with one file per resource type.
 
-nouns.py             the route modules in the order of the OpenAPI document, and their resource types
+resource_types.py    the route modules in the order of the OpenAPI document, and their resource types
 delegation.py        limits the permissions that a client may grant
 lock_out.py          rotates the keys and tokens that a removed machine knows
 tenant_bodies.py     request bodies for creating and updating tenants
@@ -36,7 +36,7 @@ survival.py          failure impact: what stops if a node fails
 volume_undo.py       what replacing a volume's data would lose, and how to undo that
 earlier_backups.py   warns about other clusters' backups in a schedule's target
 stored_dumps.py      loads a backup schedule's dumps into an app
-archive_reach.py     warns if the WAL archive is newer than the backup being restored
+wal_archive_hint.py  warns if the WAL archive is newer than the backup being restored
 kept_copies.py       retained data: former volume data that is no longer in use
 domains.py           domains; certificates.py: their certificates
 addresses.py         floating addresses; address_checks.py: checks that a new address is free

@@ -6,13 +6,13 @@ from collections.abc import Mapping
 
 import trio
 
-from api.containers.each_node import ask_nodes, call_nodes
+from api.containers.fan_out import ask_nodes, call_nodes
 from api.deps import Deps
 from api.http.errors import Conflict, InvalidRequest, Unavailable, translate_refusal
 from api.interfaces.cloud_instance import CloudRefusal
 from consensus.model.address import FloatingAddress
 from consensus.model.node import NodeStatus, format_node_ids
-from consensus.queries.addresses import check_new_address, list_candidates
+from consensus.queries.network.addresses import check_new_address, list_candidates
 from consensus.store.state import State
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS, ProbeRequest, ProbeResult
 

@@ -6,19 +6,19 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.address_checks import check_address
 from api.views.address import FloatingAddressItem, NewAddressBody, make_address_item
+from consensus.authorization.access import Access
 from consensus.commands import CreateAddress, DeleteAddress
 from consensus.model.address import FloatingAddress, parse_address
 from consensus.outcomes import refuse_level
-from consensus.rights.access import Access
 from consensus.store.tables import get_row_table
 
 _SUBJECT = Subject("addresses", "address")

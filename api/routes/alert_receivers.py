@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from api.dispatch.call import Call
-from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
+from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.observability import ExportTest
+from consensus.authorization.access import Access
 from consensus.commands import CreateAlertReceiver, DeleteAlertReceiver, UpdateAlertReceiver
 from consensus.model.alert_receiver import AlertReceiver
-from consensus.rights.access import Access
 
 ALERT_RECEIVER = declare_crud_resource(
     AlertReceiver,

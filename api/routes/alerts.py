@@ -5,19 +5,19 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.container import time_or_none
 from api.views.stack_cause import AlertCause, find_alert_cause
+from consensus.authorization.access import Access
 from consensus.commands import AcknowledgeAlert
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Alert
 from consensus.model.alert_titles import make_title
-from consensus.rights.access import Access
 from consensus.store.state import State
 from consensus.store.tables import find_resource_namespace
 

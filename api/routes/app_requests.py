@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.containers.each_node import NodeProblem, call_nodes
+from api.containers.fan_out import NodeProblem, call_nodes
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
+from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
-from consensus.rights.access import Access
 from runtime.proxy.access_log import READ_REQUESTS
 from runtime.proxy.handled_request import HandledRequest, RequestQuery
 

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from api.deploy_engine.second_writers import warn_of_second_writer
 from api.deps import PlannedReplica
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.events.feed import Filter, list_all_stored_events
 from api.http.errors import Conflict, InternalError, PermissionDenied, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.specs import image_pins
@@ -25,9 +25,10 @@ from api.specs.app_updates import pin_images, update
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
 from api.specs.identical_images import keep_digests_if_identical
-from api.specs.kept_images import RunningImages, is_from_catalog
+from api.specs.retained_digests import RunningImages, is_from_catalog
 from api.views.app import AppDetail, AppItem, app_detail, app_item
 from api.views.stack import find_files_secret
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import CreateDeployment, DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
 from consensus.log.features import ENDING_APPS
 from consensus.model.app import App
@@ -36,8 +37,7 @@ from consensus.model.deployment import Change
 from consensus.model.image import known_digest
 from consensus.model.namespace import qualified, short
 from consensus.outcomes import Deployed, Refusal, Scaled
-from consensus.queries.endings import count_replicas_at_start, is_stopped
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
+from consensus.queries.apps.dependencies import count_replicas_at_start, is_stopped
 from consensus.store.tables import find_namespace
 
 

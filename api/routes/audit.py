@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.dispatch.noun_routes import make_list_route
+from api.dispatch.resource_routes import make_list_route
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
+from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.audit import AuditRecord
 from consensus.model.quantity import is_count
-from consensus.rights.access import Access
 
 
 class AuditItem(Struct, frozen=True, kw_only=True):

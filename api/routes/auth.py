@@ -13,13 +13,13 @@ from msgspec import Meta, Struct
 from api.auth import api_keys, tokens
 from api.auth.identity import Identity
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_list_route
+from api.dispatch.resource_routes import make_list_route
 from api.http.cors import format_origin
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from api.http.responses import Message, Response
 from api.http.times import parse_time
 from api.resources.listing import Listing
-from api.resources.noun import ReadContext, ResourceType
+from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes import delegation
 from api.routes.second_factor_checks import Code, check_login_code
@@ -27,15 +27,15 @@ from api.views.container import time_or_none
 from api.views.fields import same_fields
 from consensus import clock
 from consensus.apply.user import find_with_descendants
+from consensus.authorization import grants
+from consensus.authorization.access import NAMESPACED, ROLE_ACCESS, Access, RequiredPermission
 from consensus.commands import CreateApiKey, DeleteApiKey, RevokeToken, RotateTokenKey
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import BOUND_CREDENTIALS, CORRECTED_TIMES
 from consensus.model.node import NodeStatus
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.user import ApiKey, Role, User, trace_lineage
-from consensus.queries.second_factors import find_second_factor, must_enrol
-from consensus.rights import grants
-from consensus.rights.access import NAMESPACED, ROLE_ACCESS, Access, RequiredPermission
+from consensus.queries.security.two_factor import find_second_factor, must_enrol
 from consensus.store.state import State
 
 _MAX_SERVERS = 10

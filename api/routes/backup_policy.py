@@ -9,7 +9,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.containers.each_node import ask_nodes
+from api.containers.fan_out import ask_nodes
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.repositories import check_backups, use_repository
 from api.http.errors import Conflict, InvalidRequest, NotFound
@@ -18,6 +18,7 @@ from api.resources.route import Route
 from api.views.backup import S3Body, describe_target
 from api.views.fields import same_fields
 from api.views.stack_backup import BackupPolicyDetail, view_policy
+from consensus.authorization.access import Access
 from consensus.commands import DeleteBackupPolicy, SetBackupPolicy, UpdateBackupPolicy
 from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.backup import DirectoryTarget, S3Place, S3Target, Target
@@ -32,8 +33,7 @@ from consensus.model.backup_policy import (
     TimeZone,
 )
 from consensus.model.recovery_point import PointRetention, RepositoryAccess
-from consensus.queries.stack_backups import APPEND_ONLY, NO_POLICY, explain_exposure, explain_suspension
-from consensus.rights.access import Access
+from consensus.queries.backups.stack_backups import APPEND_ONLY, NO_POLICY, explain_exposure, explain_suspension
 from runtime.backups.capture.services import PROBE
 from runtime.backups.repository.errors import NoRepository, RepositoryExists, WrongPassphrase
 from runtime.backups.repository.key_file import KEY_FILE, read_key_file, unwrap_key

@@ -10,13 +10,13 @@ from nacl.exceptions import CryptoError
 
 from api.admission.host_access.dumps import approve_dump, authorise_commands
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.byte_body import Archive
 from api.http.errors import InternalError, InvalidRequest
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.earlier_backups import warn_about_earlier_backups
@@ -31,6 +31,7 @@ from api.views.backup import (
     warn_of_retention,
 )
 from api.views.fields import same_fields
+from consensus.authorization.access import Access
 from consensus.commands import (
     BeginVerification,
     CreateBackupSchedule,
@@ -50,10 +51,9 @@ from consensus.model.backup import (
 )
 from consensus.model.namespace import qualified, short, split
 from consensus.outcomes import BackupStarted
-from consensus.queries.dumps import map_apps
+from consensus.queries.backups.dumps import map_apps
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.waits import find_awaited_by_backup
-from consensus.rights.access import Access
+from consensus.queries.stacks.waits import find_awaited_by_backup
 from consensus.store.names import find_or_make_key
 from runtime.volumes.backups.names import explain_ambiguity, list_restore_candidates, parse_name
 from runtime.volumes.gateway import LIST_STORED_BACKUPS

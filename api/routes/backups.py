@@ -21,6 +21,7 @@ from api.resources.route import Route
 from api.restores.host_paths import authorise_host_paths
 from api.restores.selection import has_same_owner
 from api.views.stack_backup import RecoveryPointItem, StackBackupItem, view_point, view_stack_backup
+from consensus.authorization.access import Access
 from consensus.commands import ForgetRecoveryPoint, RequestStackBackups, SetStackBackupSettings
 from consensus.log.features import GUARDED_BACKUPS, SELECTED_FILES
 from consensus.model.backup_policy import OFF, StackBackupSettings
@@ -29,11 +30,10 @@ from consensus.model.namespace import NAME_PATTERN, Name, short
 from consensus.model.ownership import Person
 from consensus.model.recovery_point import NoSuchPoint, PointRetention, RecoveryPoint
 from consensus.outcomes import refuse_level
-from consensus.queries import stack_backups
-from consensus.queries.host_path_backups import map_mounted, plan_host_paths
-from consensus.queries.restores import find_volume
-from consensus.queries.stack_backups import get_stack_backup
-from consensus.rights.access import Access
+from consensus.queries.backups import stack_backups
+from consensus.queries.backups.host_path_backups import map_mounted, plan_host_paths
+from consensus.queries.backups.restores import find_volume
+from consensus.queries.backups.stack_backups import get_stack_backup
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys

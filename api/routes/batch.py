@@ -11,7 +11,7 @@ from api.dispatch.batch import Operation, Result, run, run_atomically
 from api.dispatch.call import MAX_OPERATIONS, Call
 from api.http.responses import Response
 from api.resources.route import Route
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 
 
 class BatchBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -13,7 +13,11 @@ import msgspec
 from msgspec.structs import asdict
 
 from api.dispatch.call import Call
-from api.formats.catalog.model import (
+from api.http.errors import InvalidRequest, NotFound
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Message, Response
+from api.resources.route import Route
+from api.stacks.catalog.model import (
     CatalogSourceAnswer,
     CatalogSourceBody,
     CatalogSourcesAnswer,
@@ -25,14 +29,10 @@ from api.formats.catalog.model import (
     TemplateUpgradeAnswer,
     TemplateUpgradeBody,
 )
-from api.http.errors import InvalidRequest, NotFound
-from api.http.parameter import Kind, Parameter
-from api.http.responses import Message, Response
-from api.resources.route import Route
+from consensus.authorization.access import VIEW_ENV, Access
 from consensus.commands import DeleteCatalogSource, SetCatalogSource
 from consensus.model.catalog_source import CatalogSource
 from consensus.model.namespace import Name
-from consensus.rights.access import VIEW_ENV, Access
 
 _SOURCE = Parameter("source", description="the only source to look in; by default all")
 _REFRESH = Parameter("refresh", Kind.BOOLEAN, "check the registries now; by default, results are cached for 6 hours")
@@ -40,7 +40,7 @@ _REFRESH = Parameter("refresh", Kind.BOOLEAN, "check the registries now; by defa
 
 async def search_templates(call: Call) -> Response:
     """Search for templates. The first request fetches the public collections."""
-    from api.formats.catalog import sources, templates
+    from api.stacks.catalog import sources, templates
 
     catalog, only, category = call.services.get_shared(sources.Catalog), _read_source(call), call.query.text("category")
     offered = [each for each in await catalog.list_templates(call, only) if not each.is_ignored]
@@ -59,7 +59,7 @@ async def get_template(call: Call) -> Response:
 
     The response lists its variables and images, and the node access, ports and external volumes that it requires.
     """
-    from api.formats.catalog import installing, sources
+    from api.stacks.catalog import installing, sources
 
     reference = "/".join(filter(None, (_read_source(call), call.path["template_name"])))
     template = await call.services.get_shared(sources.Catalog).find_template(call, reference)
@@ -67,7 +67,7 @@ async def get_template(call: Call) -> Response:
 
 
 def _read_source(call: Call) -> str:
-    from api.formats.catalog import sources
+    from api.stacks.catalog import sources
 
     name, known = call.query.text(_SOURCE.name) or "", [each.name for each in sources.list_sources(call)]
     if name and name not in known:
@@ -80,35 +80,35 @@ async def install_template(call: Call) -> Response:
 
     An update keeps the stack's passwords and the user's changes.
     """
-    from api.formats.catalog import installing
+    from api.stacks.catalog import installing
 
     return Response(await installing.install(call, await call.decode_body(TemplateInstallBody)))
 
 
 async def list_template_stacks(call: Call) -> Response:
     """List the stacks installed from templates, and whether newer templates or images are available."""
-    from api.formats.catalog import installing
+    from api.stacks.catalog import installing
 
     return Response(await installing.list_installed(call, refresh=bool(call.query.boolean(_REFRESH.name))))
 
 
 async def upgrade_template_stack(call: Call) -> Response:
     """Upgrade a stack installed from a template to the newest images of its tags. Its settings are unchanged."""
-    from api.formats.catalog import upgrading
+    from api.stacks.catalog import upgrading
 
     return Response(await upgrading.upgrade(call, await call.decode_body(TemplateUpgradeBody)))
 
 
 async def list_catalog_sources(call: Call) -> Response:
     """List the sources of the catalogue."""
-    from api.formats.catalog import sources
+    from api.stacks.catalog import sources
 
     return Response(CatalogSourcesAnswer(list(map(sources.describe_source, sources.list_sources(call)))))
 
 
 async def set_catalog_source(call: Call) -> Response:
     """Add a template source, or update it to the newest commit. Installed stacks are unchanged."""
-    from api.formats.catalog import sources
+    from api.stacks.catalog import sources
 
     body, name = await call.decode_body(CatalogSourceBody), call.path["source_name"]
     try:
@@ -125,7 +125,7 @@ async def set_catalog_source(call: Call) -> Response:
 
 async def remove_catalog_source(call: Call) -> Response:
     """Remove a template source, including a public one. Stacks installed from it are kept."""
-    from api.formats.catalog import sources
+    from api.stacks.catalog import sources
 
     name = call.path["source_name"]
     if all(each.name != name for each in sources.list_sources(call)):

@@ -8,20 +8,20 @@ from msgspec import Meta, Struct
 
 from api.deps import CertificateRefused
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, PermissionDenied
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.certificate import CertificateDetail, CertificateItem, certificate_detail, certificate_item
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import CreateCertificate, DeleteCertificate, RenewCertificate, ReplaceCertificate
 from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.secret import DataKey
-from consensus.queries.domains import get_api_domain
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.network.domains import get_api_domain
 
 Pem = Annotated[str, Meta(max_length=256 * 1024)]
 _CHANGE_SETTINGS = RequiredPermission(Access.ADMIN, "cluster:update")

@@ -16,12 +16,12 @@ from api.restores.submission import authorise_restore, begin_restore
 from api.routes.backups import list_own_stacks
 from api.routes.restores import PointChoice, RestoreStarted, check_point, describe_restore, read_stack_name
 from api.routes.stacks import require_visible_apps
+from consensus.authorization.access import Access
 from consensus.commands import CreateClone, RequestRestoreTests
 from consensus.model.clone import Clone
 from consensus.model.namespace import DEFAULT, Name
-from consensus.queries.backup_checks import has_testable_backup
-from consensus.queries.stack_backups import explain_suspension
-from consensus.rights.access import Access
+from consensus.queries.backups.backup_checks import has_testable_backup
+from consensus.queries.backups.stack_backups import explain_suspension
 
 
 class DataRollbackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):

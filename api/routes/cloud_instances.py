@@ -19,12 +19,12 @@ from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.cloud_instance import CloudInstanceItem, instance_item, instance_items, managed_instance_item
+from consensus.authorization.access import Access
 from consensus.commands import DeleteCloudMachine
 from consensus.model.cloud_machine import CloudMachine, MachineName, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import Place, Word
 from consensus.model.namespace import Name
-from consensus.queries.machine_order import UnreachableCluster, make_machine_request
-from consensus.rights.access import Access
+from consensus.queries.nodes.machine_request import UnreachableCluster, make_machine_request
 
 CREATE_WAIT_S = 25.0
 """How long a create request waits for the provider. After that, the machine is reported as pending."""

@@ -5,15 +5,15 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.dispatch.call import Call
-from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
+from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.http.errors import InvalidRequest, NotFound
 from api.http.responses import Response
 from api.interfaces.cloud_instance import CloudNetwork, CloudRefusal, InstanceType, ProviderProblem, SshKey
 from api.resources.listing import Listing
 from api.resources.route import Route
+from consensus.authorization.access import Access
 from consensus.commands import CreateCloudProvider, DeleteCloudProvider, UpdateCloudProvider
 from consensus.model.cloud_provider import CloudProvider
-from consensus.rights.access import Access
 
 CLOUD_PROVIDER = declare_crud_resource(
     CloudProvider,

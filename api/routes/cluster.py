@@ -9,9 +9,9 @@ from api.dispatch.call import Call
 from api.http.errors import NotFound
 from api.http.responses import Raw, Response
 from api.resources.route import Route
+from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.node import NodeStatus
-from consensus.rights.access import Access
 from consensus.store.state import State
 
 

@@ -11,20 +11,21 @@ from msgspec import Struct
 
 from api.admission.host_access.admission import authorise_values
 from api.admission.host_access.delegates import authorise_image
-from api.admission.host_access.programs import Author
+from api.admission.host_access.privileged_containers import Author
 from api.deploy_engine.variable_access import select_secret_values
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_list_route
-from api.formats.compose.build_references import list_texts, substitute_build_secrets
-from api.formats.compose.stored_variables import list_secret_variables
+from api.dispatch.resource_routes import make_list_route
+from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.http.body import reword_validation_error
 from api.http.byte_body import LongRunningBody
 from api.http.errors import InvalidRequest
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response, Stream, encode
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
+from api.stacks.build_references import list_texts, substitute_build_secrets
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import RemoveImageName
 from consensus.encoding.timestamp import format_utc
 from consensus.model.cluster_image import ClusterImage, tagged
@@ -33,7 +34,6 @@ from consensus.model.container_values import host_address, host_name
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node import NodeStatus
 from consensus.model.secret_references import PREFIX, mask
-from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 from runtime.engine.image_build import BuildCredentials, BuildEvent, BuildOptions, BuildRequest, ImageName
 
@@ -124,7 +124,7 @@ async def build(call: Call) -> Stream:
     also requires the permission `apps:update`. If the build argument `HIVEMIND_BUILD_SECRETS` is given, it is set to a
     keyed digest of the secrets, so that a changed secret reruns the steps after its declaration.
     """
-    from api.formats.compose.build_secret_values import add_secrets_digest
+    from api.stacks.build_secret_values import add_secrets_digest
 
     builder, pieces = call.deps.builder, _BuildBodyReader(call.pieces)
     fields = {
@@ -158,7 +158,7 @@ async def build(call: Call) -> Stream:
 
 def _resolve_references(call: Call, request: BuildRequest) -> tuple[BuildRequest, list[str]]:
     """Substitute the values of secret variables into the request, and return it with warnings. Raises ApiError."""
-    from api.formats.compose.build_secret_values import list_build_passwords
+    from api.stacks.build_secret_values import list_build_passwords
 
     texts, namespace = list_texts(request), request.namespace
     # Builds without references must not depend on the stack's settings being readable.

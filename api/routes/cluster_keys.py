@@ -16,7 +16,7 @@ from api.http.errors import InvalidRequest
 from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.route import Route
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 
 KEY_BYTES = 32
 

@@ -5,18 +5,18 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_list_route
+from api.dispatch.resource_routes import make_list_route
 from api.http.errors import InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
+from consensus.authorization.access import Access
 from consensus.commands import SetSetting, UnsetSetting
 from consensus.encoding.timestamp import format_utc
 from consensus.model.setting import SettingDefinition, Value, kinds
 from consensus.model.tls_settings import TRUSTED_CA
 from consensus.outcomes import refuse_level
-from consensus.rights.access import Access
 from consensus.store.state import State
 from runtime.outgoing_tls import check_private_cas
 

@@ -8,12 +8,12 @@ from msgspec import Meta, Struct, field
 
 from api.admission.secret_references import admit_content
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.secrets import NewestVersionAnswer
@@ -27,11 +27,11 @@ from api.views.versions import (
     config_file_item,
     version_items,
 )
+from consensus.authorization.access import Access
 from consensus.commands import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
 from consensus.model.config_file import ConfigFile
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.versions import Encoding, encode_as_text, version_id
-from consensus.rights.access import Access
 from consensus.store.state import State
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.admission.host_access.programs import authorise_entry
+from api.admission.host_access.privileged_containers import authorise_entry
 from api.containers.replica_containers import CONTAINER, choose_container
 from api.dispatch.call import Call
 from api.http.byte_body import Archive
@@ -12,8 +12,8 @@ from api.http.responses import Message, Response, Stream
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.containers import find_placed
+from consensus.authorization.access import Access
 from consensus.model.task import Task
-from consensus.rights.access import Access
 
 _TAR = "application/x-tar"
 

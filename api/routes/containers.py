@@ -28,12 +28,12 @@ from api.containers.log_stream import (
 from api.containers.replica_containers import CONTAINER as CONTAINER_NAME
 from api.containers.replica_containers import choose_container
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import list_page
+from api.dispatch.resource_routes import list_page
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Raw, Response, Stream
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.container import (
@@ -46,12 +46,12 @@ from api.views.container import (
     is_state_unknown,
     revision_number,
 )
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.namespace import short, split
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import WorkloadSpec
-from consensus.rights.access import Access, RequiredPermission
 from consensus.store import lookups
 from runtime.container_access import GatewayError, LogLine, LogSearch
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.admission.host_access.programs import authorise_entry, authorise_power
+from api.admission.host_access.privileged_containers import authorise_entry, authorise_power
 from api.deploy_engine.database_specs import ENGINE_LABEL
 from api.deploy_engine.settings_store import translate_unavailable
 from api.dispatch.call import Call
@@ -13,15 +13,15 @@ from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.database_commands import DatabaseCommand, choose_local_port, list_commands
+from consensus.authorization.access import Access
 from consensus.model.added_database import find_added_volume, name_password
 from consensus.model.app import App
 from consensus.model.database_logins import LOGINS, Engine
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
-from consensus.queries.database_passwords import find_following_server, list_outdated_apps
-from consensus.queries.new_versions import find_new_versions
-from consensus.queries.stack_deploys import find_row, list_replicas
-from consensus.rights.access import Access
+from consensus.queries.apps.new_versions import find_new_versions
+from consensus.queries.stacks.database_passwords import find_following_server, list_outdated_apps
+from consensus.queries.stacks.stack_deploys import find_row, list_replicas
 
 
 class DatabaseLoginAnswer(Struct, frozen=True, kw_only=True):

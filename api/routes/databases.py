@@ -9,21 +9,22 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.noun_routes import make_detail_route, make_list_route
-from api.dispatch.turns import lock_volume
+from api.dispatch.operation_lock import lock_volume
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Message, Response
 from api.http.times import parse_time
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.volume_data import choose_data_node, find_schedule
 from api.specs import image_pins
 from api.specs.data_access import authorise_data_access
 from api.views.database import DatabaseItem, make_database_item
-from consensus.apply import released_conflicts
+from consensus.apply import legacy_conflicts
 from consensus.apply.naming import as_written
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AbortMajorUpgrade, BeginMajorUpgrade, CreateVolume, DeployApp, RestoreDatabase
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec
@@ -36,13 +37,12 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import Name, format_for_command, short
 from consensus.model.operation import Activity, Step
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import describe_unreachable_data, find_live_copy
-from consensus.queries.databases import apply_server_image, list_readable_archives
+from consensus.queries.backups.undo import describe_retention
 from consensus.queries.namespaces import WORKLOADS, map_namespaces
-from consensus.queries.operations import explain_upgrade_refusal
-from consensus.queries.resumption import explain_no_restart
-from consensus.queries.undo import describe_retention
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.nodes.resumption import explain_no_restart
+from consensus.queries.stacks.operations import explain_upgrade_refusal
+from consensus.queries.volumes.copy_records import describe_unreachable_data, find_live_copy
+from consensus.queries.volumes.databases import apply_server_image, list_readable_archives
 from consensus.store.names import find_or_make_key
 from runtime.databases.services import RANGES, RESTORE, Restored, RestoreRequest
 from runtime.volumes.backups.names import parse_name
@@ -231,7 +231,7 @@ async def restore_database(call: Call) -> Response:
         raise InvalidRequest("new_name: expected none with replace: the database keeps its name")
     if body.replace and (
         upgrading := explain_upgrade_refusal(call.state, database.app)
-        or released_conflicts.explain_upgrading(call.state, database.app)
+        or legacy_conflicts.explain_upgrading(call.state, database.app)
     ):
         raise Conflict(upgrading)
     if body.dry_run:

@@ -11,9 +11,9 @@ from collections.abc import Iterable
 from api.auth.identity import Identity
 from api.dispatch.call import Call
 from api.http.errors import PermissionDenied
+from consensus.authorization.access import RequiredPermission
+from consensus.authorization.grants import Grant
 from consensus.encoding.timestamp import format_utc
-from consensus.rights.access import RequiredPermission
-from consensus.rights.grants import Grant
 
 
 def find_excess_permission(

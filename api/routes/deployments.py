@@ -9,12 +9,12 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.apps import APP
@@ -34,6 +34,7 @@ from api.views.deployment import (
 )
 from api.views.fields import same_fields
 from consensus.apply.naming import as_written
+from consensus.authorization.access import VIEW_ENV, Access
 from consensus.commands import (
     AnyCommand,
     CreateDeployment,
@@ -57,7 +58,6 @@ from consensus.model.strategy import (
     RollingUpdate,
     Strategy,
 )
-from consensus.rights.access import VIEW_ENV, Access
 
 
 class DeploymentBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

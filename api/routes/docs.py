@@ -11,7 +11,7 @@ from api.http.responses import JSON, Raw, encode
 from api.openapi.document import build
 from api.openapi.page import render
 from api.resources.route import Route, RouteTable
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 
 
 def make_routes(sockets: tuple[SocketRoute, ...]) -> tuple[Route[Call], ...]:

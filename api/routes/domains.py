@@ -13,14 +13,14 @@ from api.http.parameter import NAMESPACE
 from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
-from api.resources.noun import ReadContext, ResourceType
+from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.views.domain import DomainDetail, DomainItem, DomainRoutes, domain_detail, domain_item, list_domain_names
+from consensus.authorization.access import Access
 from consensus.commands import SetDomainPage
 from consensus.model.domain_page import MAX_PAGE_BYTES
 from consensus.model.http_route import ascii_domain
-from consensus.queries.domains import get_api_domain
-from consensus.rights.access import Access
+from consensus.queries.network.domains import get_api_domain
 
 
 def _item(context: ReadContext, key: str) -> DomainItem:

@@ -10,8 +10,8 @@ from api.routes.volume_data import choose_data_node
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSchedule
 from consensus.model.namespace import short
-from consensus.queries.dumps import map_apps
-from consensus.queries.recovery import format_archive_restore
+from consensus.queries.backups.dumps import map_apps
+from consensus.queries.backups.recovery import format_archive_restore
 from runtime.volumes.backups.names import BackupName, list_restore_candidates, owner_mark, parse_name
 from runtime.volumes.gateway import LIST_STORED_BACKUPS
 from runtime.volumes.results import VolumeError

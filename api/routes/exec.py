@@ -7,16 +7,16 @@ import secrets
 import msgspec
 import trio
 
-from api.admission.host_access.programs import Author, authorise_entry
+from api.admission.host_access.privileged_containers import Author, authorise_entry
 from api.containers import exec_socket
 from api.containers.replica_containers import CONTAINER, choose_container
 from api.dispatch.sockets import SocketCall, SocketRoute
 from api.http.errors import InvalidRequest, NotFound, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.resources.subject import Subject
+from consensus.authorization.access import Access
 from consensus.model.task import Task
 from consensus.outcomes import refuse_level
-from consensus.rights.access import Access
 from runtime.container_access import ExecStream, GatewayError
 from runtime.engine.docker.exec_kill import KILL_TIMEOUT_S, MARKER_VARIABLE, SCRIPT
 

@@ -12,26 +12,26 @@ from msgspec import Meta, Struct
 
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call, refuse_problems
-from api.formats.compose.settings_rollback import list_newer_variables
 from api.http.errors import Conflict, InternalError, InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.names import get_read_need
 from api.resources.route import Route
 from api.routes.new_stacks import choose_branch
 from api.routes.stacks import parse_stack_name, plan_git_disconnect
+from api.stacks.settings.rollback import list_newer_variables
 from api.views.pipeline import PipelineDetail
 from api.views.stack_source import StackSourceBody
 from consensus.apply.pipeline_run import runs_of
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import RollBackPipeline
 from consensus.log.features import GIT_STACKS
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRunStatus
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.outcomes import RunStarted, refuse_level
-from consensus.queries.git_stacks import find_stack_pipeline, map_rotated_secrets
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.stack_deploys import list_deploys
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
+from consensus.queries.stacks.git_stacks import find_stack_pipeline, map_rotated_secrets
+from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.store.names import find_key
 from consensus.store.state import State
 

@@ -7,20 +7,20 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
 from api.routes.roles import RoleName
+from consensus.authorization import grants
+from consensus.authorization.access import Access
 from consensus.commands import CreateGroup, DeleteGroup, UpdateGroup
 from consensus.encoding.timestamp import format_utc
 from consensus.model.access import Group
-from consensus.rights import grants
-from consensus.rights.access import Access
 
 Names = Annotated[list[str], Meta(max_length=1000)]
 

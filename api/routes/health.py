@@ -23,17 +23,17 @@ from api.routes.nodes import get_path_node as find_node
 from api.views.container import UNKNOWN, is_state_unknown, time_or_none
 from api.views.health_counts import HealthCounts
 from consensus.apply.node import health_word
+from consensus.authorization.access import Access, RequiredPermission
+from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.part_alerts import list_failing_components
+from consensus.model.component_alerts import list_failing_components
 from consensus.model.task import TaskState, TaskStatus
-from consensus.rights.access import Access, RequiredPermission
-from consensus.rights.reach import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 from runtime.container_access import ContainerGone, HealthReport
-from runtime.gateway.local import NODE_HISTORY
+from runtime.container_gateway.local import NODE_HISTORY
 
 
 class Component(Struct, frozen=True, omit_defaults=True):

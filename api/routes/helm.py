@@ -10,16 +10,15 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.deploy_engine.decrypted import DecryptedValue, DecryptedValues
+from api.deploy_engine.desired_state import OWNER
 from api.deploy_engine.execution import DeployedObject
-from api.deploy_engine.wanted import OWNER
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_list_route
-from api.formats.compose.stored_variables import list_secret_variables
-from api.formats.helm import hiding, masking
+from api.dispatch.resource_routes import make_list_route
+from api.formats.compose.stored.stored_variables import list_secret_variables
+from api.formats.helm import masking, secret_redaction
 from api.formats.helm.changes import ChangeOptions, ReleaseChange
 from api.formats.helm.charts.model import RenderedChart, overlay_values
 from api.formats.helm.hooks import Hook, is_hook, list_hooks
-from api.formats.helm.keeping import find_leftover_secrets
 from api.formats.helm.releases import (
     VIEW_VALUES_PERMISSION,
     Revision,
@@ -33,16 +32,18 @@ from api.formats.helm.releases import (
     read_progress,
     read_status,
 )
+from api.formats.helm.resource_policy import find_leftover_secrets
 from api.formats.helm.sources import ChartSource, render_chart
 from api.http.errors import Conflict, InvalidRequest, NotFound, Timeout
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
-from api.resources.noun import ReadContext, ResourceType
+from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes.helm_charts import NAMESPACE
 from api.specs.stored_inputs import limit_to_author_permissions
+from consensus.authorization.access import VIEW_ENV, Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, Name, short
 from consensus.model.quantity import Duration, duration_s
@@ -50,7 +51,6 @@ from consensus.model.secret import Secret
 from consensus.model.urls import without_credentials
 from consensus.model.versions import HELM_KIND, version_id
 from consensus.queries.namespaces import map_namespaces
-from consensus.rights.access import VIEW_ENV, Access
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -261,7 +261,7 @@ async def get_release(call: Call) -> Response:
     name, namespace, state = get_release_name(secret), secret.namespace, call.state
     progress = read_progress(secret)
     is_over = number == secret.version and not is_in_progress(state, progress)
-    secrets = hiding.find_secret_values(revision.objects)
+    secrets = secret_redaction.find_secret_values(revision.objects)
     variables = _list_secret_values(call, namespace, revision)
     answer = HelmReleaseDetail(
         name=name,
@@ -272,9 +272,14 @@ async def get_release(call: Call) -> Response:
         revision=number,
         updated=revision.updated_at,
         app_version=revision.app_version,
-        values=masking.hide_everywhere(hiding.hide_in_values(revision.values, secrets), variables, whole=True),
+        values=masking.hide_everywhere(
+            secret_redaction.hide_in_values(revision.values, secrets), variables, whole=True
+        ),
         notes=_hide_in_notes(call, namespace, revision),
-        objects=[masking.hide_everywhere(hiding.hide_in_object(each, secrets), variables) for each in revision.objects],
+        objects=[
+            masking.hide_everywhere(secret_redaction.hide_in_object(each, secrets), variables)
+            for each in revision.objects
+        ],
         revisions=secret.versions,
         description=revision.description or revision.reason,
         message=progress.message if is_over else "",
@@ -332,7 +337,7 @@ async def install(call: Call) -> Response:
     if find_release_secret(call.state, namespace, body.name) is not None:
         path = f"/helm/releases/{body.name}?namespace={namespace}"
         raise Conflict(f"release {body.name!r} already exists; PUT {path} upgrades it")
-    known, values = find_leftover_secrets(call, namespace, body.name), hiding.restore_hidden(body.values, {})
+    known, values = find_leftover_secrets(call, namespace, body.name), secret_redaction.restore_hidden(body.values, {})
     made = await render_chart(call, body, name=body.name, namespace=namespace, values=values, revision=1, known=known)
     revision = _make_revision(call, body, values, made, "install", 1)
     change = ReleaseChange(call, None, namespace, body.name, revision, "install", _make_options(body))
@@ -345,7 +350,7 @@ async def upgrade(call: Call) -> Response:
     secret = _require_release(call)
     present = load_revision(call, secret, find_deployed_number(secret))
     keeps = body.reuse_values or not (body.values or body.reset_values)
-    given = hiding.restore_hidden(body.values, present.values)
+    given = secret_redaction.restore_hidden(body.values, present.values)
     values = overlay_values(present.values, given) if keeps else given
     name, namespace, number = get_release_name(secret), secret.namespace, secret.version + 1
     # A chart can look up the data of hooks, which no check has seen if those hooks never ran.
@@ -364,7 +369,7 @@ async def upgrade(call: Call) -> Response:
 
 def _list_reused(present: Revision, values: dict[str, Any]) -> list[DecryptedValue]:
     """Return the decrypted values of `present` that the next revision keeps, so that they stay secret."""
-    reused = hiding.select_contained(present.decrypted_texts, values)
+    reused = secret_redaction.select_contained(present.decrypted_texts, values)
     return [each for each in present.decrypted if each.value in reused]
 
 
@@ -504,7 +509,7 @@ def _list_secret_values(call: Call, namespace: str, revision: Revision) -> set[s
 
 def _hide_in_notes(call: Call, namespace: str, revision: Revision) -> str:
     variables = _list_secret_values(call, namespace, revision)
-    return masking.hide_in_text(revision.notes, hiding.find_secret_values(revision.objects) | variables)
+    return masking.hide_in_text(revision.notes, secret_redaction.find_secret_values(revision.objects) | variables)
 
 
 def _make_response(call: Call, change: ReleaseChange, message: str, *, status: int = 200) -> Response:

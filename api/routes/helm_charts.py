@@ -9,8 +9,8 @@ import trio
 from msgspec import Struct, field
 
 from api.dispatch.call import Call
-from api.formats.compose.stored_variables import list_secret_variables
-from api.formats.helm import hiding, masking
+from api.formats.compose.stored.stored_variables import list_secret_variables
+from api.formats.helm import masking, secret_redaction
 from api.formats.helm.charts.model import ChartRepository, ChartSearch, ChartVersion
 from api.formats.helm.charts.service import HelmCharts
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION, find_deployed_number, find_release_secret, load_revision
@@ -20,8 +20,8 @@ from api.http.errors import ApiError
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
 from api.resources.route import Route
+from consensus.authorization.access import VIEW_ENV, Access
 from consensus.model.namespace import DEFAULT, Name
-from consensus.rights.access import VIEW_ENV, Access
 
 NAMESPACE = Parameter("namespace", description="the namespace of the release; by default `default`")
 
@@ -144,19 +144,21 @@ async def template(call: Call) -> Response:
         deployed = load_revision(call, secret, find_deployed_number(secret))
         number, known, present = secret.version + 1, deployed.objects, deployed.values
         decrypted = deployed.decrypted_texts
-    values = hiding.restore_hidden(body.values, present)
+    values = secret_redaction.restore_hidden(body.values, present)
     made = await render_chart(
         call, body, name=body.name, namespace=namespace, values=values, revision=number, known=known
     )
     # A chart preserves the installed release's passwords by looking them up, so they must be redacted.
-    secrets = hiding.find_generated(known, body.values)
+    secrets = secret_redaction.find_generated(known, body.values)
     # The values that the client sent as hidden have been restored, and now appear in the objects.
     variables = set() if secret is None else {value for _, value in list_secret_variables(call, namespace)}
-    variables |= decrypted - hiding.select_contained(decrypted, body.values)
+    variables |= decrypted - secret_redaction.select_contained(decrypted, body.values)
     answer = HelmTemplateAnswer(
         version=made.version,
         app_version=made.app_version,
-        objects=[masking.hide_everywhere(hiding.hide_in_object(each, secrets), variables) for each in made.objects],
+        objects=[
+            masking.hide_everywhere(secret_redaction.hide_in_object(each, secrets), variables) for each in made.objects
+        ],
         sources=made.sources,
         notes=masking.hide_in_text(made.notes, secrets | variables),
     )

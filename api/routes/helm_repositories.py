@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_list_route
+from api.dispatch.resource_routes import make_list_route
 from api.formats.helm.charts.model import ChartRepository
 from api.formats.helm.repositories import find_repository_secret, list_repository_names, plan_repository_write
 from api.formats.helm.secrets import plan_deletion
@@ -15,11 +15,11 @@ from api.http.errors import NotFound
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
+from consensus.authorization.access import Access
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.urls import without_credentials
-from consensus.rights.access import Access
 from consensus.store.state import State
 
 

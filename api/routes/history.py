@@ -6,21 +6,21 @@ from typing import get_args
 
 from msgspec import Struct
 
-from api.containers.each_node import NodeProblem, call_nodes
+from api.containers.fan_out import NodeProblem, call_nodes
 from api.containers.usage_sums import UsageSum, sum_usage
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
 from api.resources.route import Route
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import split
 from consensus.model.quantity import duration_s
-from consensus.rights.access import Access, RequiredPermission
-from runtime.history.sampler import READ_USAGE
-from runtime.history.usage import Grouping, UsageQuery
+from runtime.usage_history.sampler import READ_USAGE
+from runtime.usage_history.usage import Grouping, UsageQuery
 
 MIN_STEP_S = 15
 RETENTION_S = 6 * 3600

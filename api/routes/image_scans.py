@@ -11,11 +11,11 @@ from api.dispatch.call import Call, refuse_problems
 from api.http.responses import Response
 from api.resources.route import Route
 from api.views.image_scan import SeveritiesView, VulnerabilityItem, objections, severities, vulnerability_item
+from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.container import image_problems
 from consensus.model.image import digest_in, pinned
 from consensus.model.namespace import Name
-from consensus.rights.access import Access
 
 
 class ScanBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -7,14 +7,14 @@ from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct
 
-from api.containers.each_node import NodeProblem, call_nodes
+from api.containers.fan_out import NodeProblem, call_nodes
 from api.dispatch.call import Call
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.route import Route
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, Name
-from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 from runtime.container_access import NodeUnreachable
 from runtime.images.node import LIST, PROGRESS, PRUNE, PULL, PruneRequest, PullRequest

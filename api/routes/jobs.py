@@ -8,11 +8,11 @@ from msgspec import Struct
 
 from api.containers.app_logs import make_run_source
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InternalError, NotFound
 from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, respond_with_logs
@@ -20,12 +20,12 @@ from api.specs import image_pins
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
 from api.views.job import JobDetail, JobItem, RunDetail, RunItem, job_detail, job_item, run_detail, run_item
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import CreateJob, DeleteJob, EndRun, ForgetRuns, SuspendJob, TriggerJob, UpdateJob
 from consensus.model.job import Job, JobSpec
 from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus, Run
 from consensus.outcomes import AnyOutcome, RunStarted
-from consensus.rights.access import Access, RequiredPermission
 
 
 class JobAnswer(Struct, frozen=True, omit_defaults=True):

@@ -13,23 +13,23 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_list_route
+from api.dispatch.resource_routes import make_list_route
 from api.http.errors import Conflict, InternalError, InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
 from api.routes.auth import repeatable_seed
 from api.views.container import time_or_none
 from api.views.fields import same_fields
+from consensus.authorization.access import Access
 from consensus.commands import CreateJoinToken, DeleteJoinToken, RotateJoinSecret
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.join_token import JoinToken
 from consensus.model.quantity import Duration, duration_s
-from consensus.rights.access import Access
 
 _SECRET_BYTES = 20
 

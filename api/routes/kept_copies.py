@@ -12,25 +12,25 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_detail_route, make_list_route
-from api.dispatch.turns import lock_volume
+from api.dispatch.operation_lock import lock_volume
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.byte_body import Archive
 from api.http.errors import Conflict
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, confirm_writer, read_compression
 from api.routes.volume_files import format_file_time
 from api.views.volume import KeptCopyItem, kept_copy_item
+from consensus.authorization.access import Access
 from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
 from consensus.model.copy_record import KeptCopy
 from consensus.model.namespace import Name, short
-from consensus.queries.copy_records import describe_reason, is_lost_or_removed
-from consensus.queries.restores import find_volume_key
-from consensus.rights.access import Access
+from consensus.queries.backups.restores import find_volume_key
+from consensus.queries.volumes.copy_records import describe_reason, is_lost_or_removed
 from consensus.store import lookups
 from runtime.volumes.browsing import split_path
 from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, KeptSelection

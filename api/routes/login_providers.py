@@ -8,15 +8,15 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.dispatch.call import Call
-from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
+from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.http.errors import translate_refusal
 from api.routes import delegation
+from consensus.authorization import grants
+from consensus.authorization.access import Access
 from consensus.commands import CreateLoginProvider, DeleteLoginProvider, UpdateLoginProvider
 from consensus.model.login_provider import LoginProvider
 from consensus.model.user import Role
 from consensus.outcomes import refuse_level
-from consensus.rights import grants
-from consensus.rights.access import Access
 from consensus.store.tables import get_row_table
 
 LOGIN_PROVIDER = replace(

@@ -11,10 +11,10 @@ from api.dispatch.call import Call
 from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.route import Route
+from consensus.authorization.access import Access
 from consensus.model.operation import Activity
-from consensus.queries import waits
-from consensus.queries.claims import CLUSTER, list_claims
-from consensus.rights.access import Access
+from consensus.queries.stacks import waits
+from consensus.queries.stacks.claims import CLUSTER, list_claims
 from consensus.store.state import State
 
 _LISTED_ACTIVITIES = frozenset(Activity) - {Activity.RESTORE_UNDOABLE, Activity.BACKUP, Activity.DEPLOY_PENDING}

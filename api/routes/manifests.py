@@ -11,29 +11,29 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from api.deploy_engine.deploying import delete, deploy
+from api.deploy_engine.desired_state import DesiredObjects, Owner
 from api.deploy_engine.execution import DeployedObject
 from api.deploy_engine.rendering import Provenance
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stages import Stage
 from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, replanning
 from api.deploy_engine.variable_access import select_secret_values
-from api.deploy_engine.wanted import DesiredObjects, Owner
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.renderings import load_rendering
 from api.formats.compose.secret_fields import map_shown_values
-from api.formats.compose.stored_variables import list_secret_variables
-from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
+from api.formats.compose.stored.renderings import load_rendering
+from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.formats.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
+from api.formats.kubernetes.previous_manifests import drop_contributions, list_earlier_apps
 from api.formats.kubernetes.secret_fields import translate_filled
 from api.formats.kubernetes.stored_contents import translate_with_stored
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
 from api.resources.route import Route
 from api.views.stack import LABEL
+from consensus.authorization.access import Access
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.stack_rendering import StoredSource
-from consensus.rights.access import Access
 
 
 class ManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -5,11 +5,11 @@ Namespaces are not stored in a table: a namespace exists as long as it contains 
 
 from __future__ import annotations
 
-from api.dispatch.noun_routes import make_list_route
+from api.dispatch.resource_routes import make_list_route
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.views.namespace import NamespaceItem, rows_by_namespace
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 
 NAMESPACE = ResourceType(
     name="Namespace",

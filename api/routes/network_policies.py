@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
+from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.resources.listing import Listing
 from api.views.network_policy import NetworkPolicyItem, network_policy_item
 from consensus.commands import CreateNetworkPolicy, DeleteNetworkPolicy, UpdateNetworkPolicy

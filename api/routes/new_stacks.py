@@ -28,6 +28,7 @@ from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
 from api.views.stack import has_members
 from api.views.stack_source import RepositoryInspectionBody
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.log.features import BUILD_SETTINGS, STACK_SETTINGS
 from consensus.model.build_settings import BuildSettings
 from consensus.model.domain_settings import DomainSettings
@@ -37,8 +38,7 @@ from consensus.model.preview import make_label
 from consensus.model.secret import SecretUnavailable
 from consensus.model.setting import section_of
 from consensus.model.ssh import parse_host_keys
-from consensus.queries.domains import get_api_domain
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
+from consensus.queries.network.domains import get_api_domain
 from runtime.pipelines.checkout import Extras, Repository
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.tools import open_repository

@@ -5,14 +5,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.dispatch.call import Call
-from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
+from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.http.errors import InvalidRequest, NotFound
 from api.interfaces.cloud_instance import CloudRefusal, InstanceType
 from api.resources.listing import Listing
 from api.views.node_pool import NodePoolItem, node_pool_item
+from consensus.authorization.access import Access
 from consensus.commands import CreateNodePool, DeleteNodePool, UpdateNodePool
 from consensus.model.node_pool import HOURS_PER_MONTH, NodePool
-from consensus.rights.access import Access
 
 _MAX_SUGGESTED_TYPES = 10
 NODE_POOL = replace(

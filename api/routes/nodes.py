@@ -7,24 +7,24 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct, field
 
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.lock_out import lock_out
 from api.views.node import VIEW_CONTAINERS, NodeDetail, NodeItem, node_detail, node_item
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import ChangeNodeLabels, LabelNode, RemoveNode, SetMaintenance
 from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.node import Node, Taint
 from consensus.model.operation import Step
-from consensus.queries.leaving import describe_left_behind
-from consensus.queries.operations import describe_wait, list_node_conflicts
-from consensus.queries.stack_backups import REPLACE_REPOSITORY
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.backups.stack_backups import REPLACE_REPOSITORY
+from consensus.queries.nodes.leaving import describe_left_behind
+from consensus.queries.stacks.operations import describe_wait, list_node_conflicts
 
 Problems = Iterator[tuple[str, str]]
 TAINT_EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")

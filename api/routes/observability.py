@@ -7,12 +7,13 @@ from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
-from api.containers.each_node import NodeProblem, ask_nodes
+from api.containers.fan_out import NodeProblem, ask_nodes
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, translate_refusal
 from api.http.responses import Message, Response
 from api.interfaces.exports import ExportName, ExportState
 from api.resources.route import Route
+from consensus.authorization.access import Access
 from consensus.commands import ChangeSettings
 from consensus.model.observability_settings import (
     COLLECTORS,
@@ -24,8 +25,7 @@ from consensus.model.observability_settings import (
 )
 from consensus.model.setting import Value, kinds, section_of
 from consensus.outcomes import refuse_level
-from consensus.queries import data_uses
-from consensus.rights.access import Access
+from consensus.queries.apps import data_uses
 from consensus.store.state import State
 
 

@@ -9,9 +9,9 @@ from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.views.overlay import OverlayView, overlay_view
+from consensus.authorization.access import Access
 from consensus.commands import EncryptOverlay, ExtendOverlay
 from consensus.model.network import Encryption, in_ranges
-from consensus.rights.access import Access
 from consensus.store.state import State
 
 

@@ -13,7 +13,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.admission.host_access.programs import PERMISSION, format_paths
+from api.admission.host_access.privileged_containers import PERMISSION, format_paths
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate_refusal
 from api.http.responses import Response
@@ -24,15 +24,15 @@ from api.routes import delegation
 from api.views.fields import same_fields
 from api.views.owner import OwnedItem, describe_owned
 from consensus.apply.ownership import plan_user_deletion
+from consensus.authorization import grants
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import SetOwnership
 from consensus.log.features import OWNERS
 from consensus.model.namespace import short
 from consensus.model.ownership import OWNED_TABLES, AuthorRights, DelegateKind, NodePower, Ownership, Person
 from consensus.outcomes import refuse_level
-from consensus.queries import owners
-from consensus.queries.delegates import Delegate, find_delegate, list_delegates
-from consensus.rights import grants
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
+from consensus.queries.security import owners
+from consensus.queries.security.delegates import Delegate, find_delegate, list_delegates
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 

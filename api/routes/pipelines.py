@@ -16,7 +16,7 @@ from api.auth.run_identity import advise_adoption, find_owner_identity
 from api.deploy_engine.pipeline_variables import has_one_store, keep_variables, propose_with_variables
 from api.deploy_engine.settings_store import get_git_variables
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.formats import pull_request_hooks, push_hooks
 from api.http.errors import (
     AuthenticationFailed,
@@ -32,7 +32,7 @@ from api.http.responses import Message, Response
 from api.repeatable import RANDOM
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
-from api.resources.noun import ReadContext, ResourceType
+from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation, previews
@@ -46,6 +46,7 @@ from api.views.pipeline import (
 from api.views.pipeline_run import PipelineRunItem, describe_run_status, pipeline_run_item
 from consensus.apply.pipeline import find_by_webhook
 from consensus.apply.pipeline_run import obstacle, runs_of
+from consensus.authorization.access import NAMESPACED, VIEW_ENV, Access, RequiredPermission
 from consensus.commands import (
     CancelPipelineRun,
     CreatePipeline,
@@ -63,8 +64,7 @@ from consensus.model.pipeline import Pipeline, PipelineSpec, is_ref
 from consensus.model.pipeline_run import PipelineRun, is_commit_id
 from consensus.model.ssh import is_ssh
 from consensus.outcomes import AnyOutcome, Refusal, RunStarted, refuse_level
-from consensus.queries.owners import explain_stop
-from consensus.rights.access import NAMESPACED, VIEW_ENV, Access, RequiredPermission
+from consensus.queries.security.owners import explain_stop
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.pipelines.logs import READ_LOG, LogRequest
 from runtime.pipelines.poller import POLL_ONCE, choose_poller

@@ -9,12 +9,12 @@ from api.resources.listing import Listing
 from api.resources.names import get_read_need
 from api.resources.route import Route
 from api.views.preview import PreviewItem, describe_preview
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import EndPreview, RecordPullRequest
 from consensus.model.preview import Preview, PullRequest, name_preview
 from consensus.outcomes import Refusal, RunStarted
-from consensus.queries import previews
-from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.stacks import previews
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
 
 
 async def handle_pull_request_event(call: Call, stack: str, request: PullRequest) -> tuple[str | None, str]:

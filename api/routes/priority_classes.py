@@ -5,15 +5,15 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_list_route
+from api.dispatch.resource_routes import make_list_route
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
+from consensus.authorization.access import Access
 from consensus.commands import CreatePriorityClass, DeletePriorityClass
 from consensus.model.priority import BUILT_IN, PriorityClass
-from consensus.rights.access import Access
 from consensus.store.state import State
 
 

@@ -14,7 +14,7 @@ from api.http.responses import Raw
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.containers import find_placed
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 
 
 async def list_targets(call: Call) -> Raw:

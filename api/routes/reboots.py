@@ -10,13 +10,13 @@ from api.interfaces.reboots import CHECK_REBOOT
 from api.resources.route import Route
 from api.views.node import VIEW_CONTAINERS
 from api.views.reboot import RebootBody, RebootPlan, RebootState, make_reboot_state
+from consensus.authorization.access import Access
 from consensus.commands import BeginReboot, CancelReboot
 from consensus.log.features import get_first_level
 from consensus.model.node import NodeStatus
 from consensus.model.quantity import duration_s
 from consensus.outcomes import refuse_level
-from consensus.queries.reboots import find_running_reboot
-from consensus.rights.access import Access
+from consensus.queries.nodes.reboots import find_running_reboot
 
 
 def _choose_nodes(call: Call, body: RebootBody) -> list[str]:

@@ -8,7 +8,7 @@ from functools import partial
 from api.dispatch.dispatcher import Dispatcher
 from api.dispatch.request_socket import RequestSocketSession
 from api.dispatch.sockets import TOKEN, SocketCall, SocketRoute
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 
 
 async def _serve_requests(others: Sequence[SocketRoute], call: SocketCall) -> None:

@@ -22,15 +22,15 @@ from api.restores.swap import SwapPlan
 from api.routes.backup_policy import read_target
 from api.views.backup import S3Body
 from api.views.restore import RestoreDetail, view_restore
+from consensus.authorization.access import CHANGE_NODES, Access
 from consensus.commands import AdvanceRestore, ReleaseRestore
 from consensus.model.backup import DirectoryTarget
 from consensus.model.backup_selection import HostPathChoices, list_choice_problems, split_choice
 from consensus.model.namespace import NAME_PATTERN
 from consensus.model.recovery_point import NoSuchPoint, RepositoryAccess, find_time_limit
 from consensus.model.restore import Restore, RestoreStatus, make_restore_id
-from consensus.queries import restores
-from consensus.queries.stack_backups import NO_POLICY, is_covered
-from consensus.rights.access import CHANGE_NODES, Access
+from consensus.queries.backups import restores
+from consensus.queries.backups.stack_backups import NO_POLICY, is_covered
 from consensus.store.state import State
 from runtime.backups.repository.errors import NoRepository, WrongPassphrase
 from runtime.backups.repository.repository import Repository

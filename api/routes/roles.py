@@ -6,22 +6,22 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.admission.host_access.programs import explain_engines
+from api.admission.host_access.privileged_containers import explain_engines
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
+from consensus.authorization import grants
+from consensus.authorization.access import RESOURCES, VERBS, Access
+from consensus.authorization.scopes import resolve_scope
 from consensus.commands import CreateRole, DeleteRole, UpdateRole
 from consensus.encoding.timestamp import format_utc
 from consensus.model.access import ANY, OwnRole, Permission
 from consensus.model.user import Role
-from consensus.rights import grants
-from consensus.rights.access import RESOURCES, VERBS, Access
-from consensus.rights.scopes import resolve_scope
 from consensus.store.state import State
 
 RoleName = Annotated[str, Meta(pattern=r"^[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?$", max_length=63)]

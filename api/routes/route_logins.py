@@ -16,8 +16,8 @@ from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound, PermissionDenied
 from api.http.responses import Response
 from api.resources.route import Route
+from consensus.authorization.access import Access
 from consensus.model.http_route import HttpRoute, wildcard_of
-from consensus.rights.access import Access
 from consensus.store.state import State
 from runtime.proxy.login_tokens import Ticket, derive_key, identify_route, make_return_url, read_ticket
 

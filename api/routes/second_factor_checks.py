@@ -15,7 +15,7 @@ from consensus.commands import AnyCommand, CountWrongCode, UseCode
 from consensus.model.second_factor import Proof, SecondFactor
 from consensus.model.user import User
 from consensus.outcomes import AnyOutcome, Refusal
-from consensus.queries.second_factors import find_second_factor
+from consensus.queries.security.two_factor import find_second_factor
 
 Code = Annotated[str, Meta(max_length=64)]
 

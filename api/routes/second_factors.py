@@ -19,13 +19,13 @@ from api.routes import delegation
 from api.routes.auth import repeatable_seed
 from api.routes.second_factor_checks import Code, raise_refusal, verify_code
 from api.routes.users import check_own_password
+from consensus.authorization import grants
+from consensus.authorization.access import Access
 from consensus.commands import BeginSecondFactor, ConfirmSecondFactor, RemoveSecondFactor, ReplaceRecoveryCodes
 from consensus.log.features import get_first_level
 from consensus.model.second_factor import Proof, SecondFactor
 from consensus.outcomes import refuse_level
-from consensus.queries.second_factors import find_second_factor
-from consensus.rights import grants
-from consensus.rights.access import Access
+from consensus.queries.security.two_factor import find_second_factor
 
 _SHOWN_ONCE = "an earlier request with this Idempotency-Key got the response, which is shown only once"
 

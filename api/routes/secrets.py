@@ -17,23 +17,23 @@ from msgspec.structs import replace
 from api.admission.database_passwords import admit_password
 from api.admission.secret_references import admit_content
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.repeatable import RANDOM
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.specs import data_body
 from api.specs.secret_values import has_value
 from api.specs.stored_inputs import find_permissions_to_record
 from api.views.versions import SecretDetail, SecretItem, VersionItem, secret_detail, secret_item, version_items
+from consensus.authorization.access import Access
 from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.secret import SealedValue, Secret
 from consensus.model.versions import Encoding
-from consensus.rights.access import Access
 from runtime.pipelines.deploy_keys import generate_key_pair
 
 Host = Annotated[

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
+from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.resources.listing import Listing
 from api.views.security_policy import SecurityPolicyItem, security_policy_item
 from consensus.commands import CreateSecurityPolicy, DeleteSecurityPolicy, UpdateSecurityPolicy

@@ -9,20 +9,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.service import ServiceDetail, ServiceItem, service_detail, service_item
+from consensus.authorization.access import Access
 from consensus.commands import CreateService, DeleteService, UpdateService
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.network import Network
 from consensus.model.quantity import duration_problems
 from consensus.model.service import ServiceChange, ServiceCheck, Strategy
-from consensus.rights.access import Access
 
 PROTOCOLS = ("http", "https", "tcp", "command")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.dispatch.plain_noun import declare_crud_resource, make_crud_routes
+from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from consensus.commands import CreateSilence, DeleteSilence, UpdateSilence
 from consensus.model.alert_receiver import Silence
 

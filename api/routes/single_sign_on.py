@@ -18,13 +18,13 @@ from api.http.errors import ApiError, AuthenticationFailed, NotFound, Permission
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.auth import LoginAnswer, start_session
+from consensus.authorization.access import Access
 from consensus.commands import RecordProviderLogin
 from consensus.model.login_provider import LoginProvider
 from consensus.model.quantity import duration_s
 from consensus.model.user import User
 from consensus.outcomes import Refusal
-from consensus.queries.provider_users import find_account
-from consensus.rights.access import Access
+from consensus.queries.security.provider_users import find_account
 
 _Text = Annotated[str, Meta(max_length=16384)]
 _GROUPS_SHOWN = 10

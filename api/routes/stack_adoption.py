@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from api.dispatch.call import Call
-from api.formats.compose.adoption_types import AdoptionInputs
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
-from consensus.rights.access import CHANGE_NODES, VIEW_ENV
+from api.stacks.adoption.messages import AdoptionInputs
+from consensus.authorization.access import CHANGE_NODES, VIEW_ENV
 
 
 async def get_stack_adoption(call: Call) -> Response:
     """Get the shared folders and the images of the compose project that the stack would adopt."""
-    from api.formats.compose.adoption import describe_inputs
+    from api.stacks.adoption.planner import describe_inputs
 
     name = parse_stack_name(call.path["stack_name"])
     call.identity.authorise_in(VIEW_ENV, name)

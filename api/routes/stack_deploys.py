@@ -8,18 +8,18 @@ from msgspec.structs import asdict
 from api.deploy_engine.execution import Deployed, dry_run_plan
 from api.deploy_engine.submission import Timeout, replanning
 from api.dispatch.call import Call
-from api.formats.compose.deploying import StackAnswer
-from api.formats.compose.rollbacks import deploy_rollback, prepare_rollback, prepare_rollback_to_deploy
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.routes.stacks import require_visible_apps
+from api.stacks.deploying import StackAnswer
+from api.stacks.rollbacks import deploy_rollback, prepare_rollback, prepare_rollback_to_deploy
 from api.views.stack_deploy import StackDeployDetail, StackDeployItem, deploy_detail, deploy_item
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AdvanceStackDeploy
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, make_deploy_id
-from consensus.queries.stack_deploys import find_checkpoint, list_deploys
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.stacks.stack_deploys import find_checkpoint, list_deploys
 
 
 class StackRedeployBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

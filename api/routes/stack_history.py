@@ -15,8 +15,8 @@ from api.resources.listing import Listing
 from api.resources.route import Route
 from api.routes.stacks import require_visible_apps
 from api.views.stack_history import StackHistoryEntry, describe_entry, list_closing_lines, list_opening_lines
-from consensus.queries.stack_history import Entry, list_entries
-from consensus.rights.access import Access, RequiredPermission
+from consensus.authorization.access import Access, RequiredPermission
+from consensus.queries.stacks.stack_history import Entry, list_entries
 from runtime.container_access import NodeUnreachable
 from runtime.pipelines.logs import MAX_LOG_BYTES, READ_LOG, LogPart, LogRequest
 

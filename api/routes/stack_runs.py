@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from api.dispatch.call import Call
-from api.formats.compose.one_off import OneOffAnswer, OneOffBody, prepare_one_off
-from api.formats.compose.stored_variables import list_secret_variables
+from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
-from consensus.rights.access import VIEW_ENV, Access
+from api.stacks.one_off import OneOffAnswer, OneOffBody, prepare_one_off
+from consensus.authorization.access import VIEW_ENV, Access
 
 
 async def prepare_run(call: Call) -> Response:

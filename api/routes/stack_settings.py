@@ -7,23 +7,23 @@ from msgspec import Struct
 from api.deploy_engine.settings_patch import StackSettingsChange
 from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call, refuse_problems
-from api.formats.compose.deploying import StackAnswer
 from api.formats.compose.loader.built_images import GENERATED_MARKER
-from api.formats.compose.settings_change import change_settings
-from api.formats.compose.settings_view import StackSettingsAnswer, describe_settings
-from api.formats.compose.stored_files import load_files
+from api.formats.compose.stored.stored_files import load_files
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name, require_visible_apps
+from api.stacks.deploying import StackAnswer
+from api.stacks.settings.change import change_settings
+from api.stacks.settings.view import StackSettingsAnswer, describe_settings
 from api.views.stack import LABEL
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.model.build_settings import BuildSettings
 from consensus.model.missing_database import URL_ENGINES
 from consensus.model.namespace import short
 from consensus.model.setting import section_of
 from consensus.model.stack_build import StackBuild
-from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.stack_deploys import find_settings_version
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.stack_deploys import find_settings_version
 from consensus.store.tables import list_labelled
 
 

@@ -8,12 +8,12 @@ from msgspec import Meta, Struct
 
 from api.deploy_engine.submission import Timeout, replanning
 from api.dispatch.call import Call
-from api.formats.compose.undo import StackUndoAnswer, undo_change
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stack_deploys import require_numbered_deploy
 from api.routes.stacks import require_visible_apps
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
+from api.stacks.undo import StackUndoAnswer, undo_change
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 
 
 class StackChangeUndoBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -27,14 +27,11 @@ from api.deploy_engine.substitutions import name_references
 from api.deps import Deps
 from api.dispatch.batch import Operation, RecordWrite, run_atomically
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import list_page
-from api.formats.compose.deploying import StackAnswer, StackBody, authorise_source, deploy_project
+from api.dispatch.resource_routes import list_page
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
-from api.formats.compose.renderings import describe_running, render_running
-from api.formats.compose.rollbacks import undo_last_deploy
-from api.formats.compose.settings_export import add_settings
-from api.formats.compose.stored_files import load_files, plan_storage
-from api.formats.compose.stored_variables import list_secret_variables
+from api.formats.compose.stored.renderings import describe_running, render_running
+from api.formats.compose.stored.stored_files import load_files, plan_storage
+from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.formats.compose.translation import list_existing_objects
 from api.formats.helm.releases import find_release_secret
 from api.formats.helm.secrets import plan_deletion
@@ -44,9 +41,12 @@ from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
 from api.resources.memo import Memo
 from api.resources.names import get_read_need
-from api.resources.noun import ReadContext, ResourceType
+from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, respond_with_logs
+from api.stacks.deploying import StackAnswer, StackBody, authorise_source, deploy_project
+from api.stacks.rollbacks import undo_last_deploy
+from api.stacks.settings.export import add_settings
 from api.views.job import list_stack_jobs
 from api.views.stack import (
     LABEL,
@@ -57,6 +57,7 @@ from api.views.stack import (
     has_only_settings,
     list_stack_names,
 )
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import DeleteAdoption
 from consensus.model.app import App
 from consensus.model.job import Job
@@ -64,13 +65,12 @@ from consensus.model.namespace import Name, short
 from consensus.model.stack_deploy import MigrationStatus
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.task import Task
-from consensus.queries.adoptions import find_open_adoption
-from consensus.queries.endings import is_stopped, list_ended_replicas
-from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.stack_deploys import find_open_deploy
-from consensus.queries.stack_property import list_copied
-from consensus.queries.stack_state import list_tracked_runs, returns_to_stop
-from consensus.rights.access import VIEW_ENV, Access, RequiredPermission
+from consensus.queries.apps.dependencies import is_stopped, list_ended_replicas
+from consensus.queries.stacks.adoptions import find_open_adoption
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.owned_objects import list_copied
+from consensus.queries.stacks.stack_deploys import find_open_deploy
+from consensus.queries.stacks.stack_state import list_tracked_runs, returns_to_stop
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_labelled

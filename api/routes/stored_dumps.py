@@ -8,8 +8,8 @@ from api.http.errors import Conflict
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
-from consensus.queries.dumps import add_loader, map_apps
-from consensus.queries.recovery import mention_archive
+from consensus.queries.backups.dumps import add_loader, map_apps
+from consensus.queries.backups.recovery import mention_archive
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.names import explain_ambiguity, list_restore_candidates, parse_name
 from runtime.volumes.gateway import LIST_STORED_BACKUPS, RESTORE_DUMP

@@ -14,7 +14,7 @@ from api.http.parameter import Kind, Parameter
 from api.http.responses import Response, Stream
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Pagination
 from api.resources.route import Route
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 
 PARAMETERS = (
     Parameter("types", description="event types, separated by commas"),

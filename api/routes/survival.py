@@ -11,11 +11,11 @@ from api.http.responses import Response
 from api.resources.names import get_read_need
 from api.resources.route import Route
 from api.routes.stacks import require_visible_apps
+from api.views.failure_impact import Fate, NodeFailureImpact, Survival, list_hosting_nodes, summarise_failure_impact
 from api.views.replication import ReplicationView, make_replication
-from api.views.survival import Fate, NodeFailureImpact, Survival, list_hosting_nodes, summarise_failure_impact
+from consensus.authorization.access import Access
 from consensus.model.app import App
 from consensus.model.volume import Volume
-from consensus.rights.access import Access
 from consensus.store import lookups
 
 

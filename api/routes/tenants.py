@@ -13,12 +13,12 @@ from msgspec import UNSET, Struct, UnsetType, structs
 
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.noun_routes import make_list_route
+from api.dispatch.resource_routes import make_list_route
 from api.http.errors import Conflict, NotFound, PermissionDenied
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ReadContext, ResourceType
+from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
@@ -37,6 +37,8 @@ from api.views.tenant import (
     tenant_usage,
 )
 from consensus.apply.user import has_uses_beyond
+from consensus.authorization import grants
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import (
     AnyCommand,
     AssignNamespace,
@@ -53,8 +55,6 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, name_from
 from consensus.model.tenant import Tenant
 from consensus.model.user import Role
-from consensus.rights import grants
-from consensus.rights.access import Access, RequiredPermission
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -12,8 +12,8 @@ from api.http.responses import Response
 from api.interfaces.upgrade import CANCEL_UPGRADE, START_UPGRADE, Upgrade, UpgradeRequest
 from api.resources.node_names import resolve_node
 from api.resources.route import Route
+from consensus.authorization.access import Access
 from consensus.model.node import format_node_ids
-from consensus.rights.access import Access
 
 
 class NewUpgrade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

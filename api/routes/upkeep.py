@@ -11,9 +11,9 @@ from api.http.errors import Conflict, NotFound
 from api.http.responses import Response, Stream
 from api.resources.route import Route
 from consensus import clock
+from consensus.authorization.access import Access
 from consensus.commands import RewindTimes
 from consensus.queries.future_times import AHEAD_S, find_future_s
-from consensus.rights.access import Access
 
 BACKUP_TYPE = "application/octet-stream"
 

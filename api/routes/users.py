@@ -12,24 +12,24 @@ from msgspec import Meta, Struct
 
 from api.auth.weak_passwords import find_weakness
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import AuthenticationFailed, InvalidRequest, PermissionDenied
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ResourceType
+from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
 from api.routes.owners import authorise_new_owner, describe_user_deletion
 from consensus.apply.user import find_keys, plan_password_change
+from consensus.authorization import grants
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import CreateUser, DeleteUser, UpdateUser
 from consensus.encoding.timestamp import format_utc
 from consensus.model.user import Role, User
-from consensus.queries.provider_users import explain_lapse
-from consensus.queries.second_factors import find_second_factor
-from consensus.rights import grants
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.security.provider_users import explain_lapse
+from consensus.queries.security.two_factor import find_second_factor
 from consensus.store.state import State
 
 _UPDATE = RequiredPermission(Access.ADMIN, "users:update")

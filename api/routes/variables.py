@@ -13,8 +13,8 @@ from api.formats.compose.loader.errors import ComposeError
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
 from api.resources.route import Route
+from consensus.authorization.access import Access
 from consensus.model.versions import MAX_BYTES
-from consensus.rights.access import Access
 
 
 class EnvFileBody(Struct, frozen=True, forbid_unknown_fields=True):

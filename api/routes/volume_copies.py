@@ -15,6 +15,7 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from api.specs.mirror_warnings import warn_of_policy, warn_of_size
 from api.views.replication import VolumeCopyView, list_copies
+from consensus.authorization.access import Access
 from consensus.commands import PromoteCopy, SetVolumePolicy
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
@@ -22,9 +23,9 @@ from consensus.model.quantity import Duration, Memory, memory_bytes, parse_probl
 from consensus.model.volume import Volume
 from consensus.model.volume_group import MAX_COPIES, PolicyRequest, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
-from consensus.queries.architectures import warn_of_move
-from consensus.queries.copy_records import is_lost_or_removed
-from consensus.queries.volume_groups import (
+from consensus.queries.volumes.architectures import warn_of_move
+from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.volume_groups import (
     find_companions,
     find_group,
     find_policy,
@@ -32,7 +33,6 @@ from consensus.queries.volume_groups import (
     is_damaged,
     is_in_pool,
 )
-from consensus.rights.access import Access
 from consensus.store.state import State
 
 Copies = Annotated[int, Meta(ge=1, le=MAX_COPIES)]

@@ -16,7 +16,7 @@ from msgspec import Struct, field
 
 from api.admission.data_placement import may_hold, require_allowed_node
 from api.dispatch.call import Call
-from api.dispatch.turns import lock_volume
+from api.dispatch.operation_lock import lock_volume
 from api.http.byte_body import Archive
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
@@ -24,10 +24,11 @@ from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.archive_reach import describe_newer_wal_archive
 from api.routes.stored_dumps import choose_backup, is_dump, require_loader, restore_dump
 from api.routes.volume_moves import hand_over, needs_handover, suggest_pool
+from api.routes.wal_archive_hint import describe_newer_wal_archive
 from api.views.volume import VolumeItem, users_by_volume, volume_item
+from consensus.authorization.access import Access
 from consensus.commands import BindVolume, CreateVolume, ResetVolume
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSchedule
@@ -35,22 +36,20 @@ from consensus.model.namespace import Name, short
 from consensus.model.node import NodeStatus
 from consensus.model.operation import Activity
 from consensus.model.volume import BEFORE_UPDATE, Volume
-from consensus.queries.architectures import warn_of_move
-from consensus.queries.copy_records import (
+from consensus.queries.backups.recovery import mention_archive
+from consensus.queries.backups.undo import can_undo, describe_retention
+from consensus.queries.namespaces import map_namespaces
+from consensus.queries.volumes.architectures import warn_of_move
+from consensus.queries.volumes.copy_records import (
     describe_unreachable_data,
     find_live_copy,
     list_blocking_users,
     list_kept_copies,
     records_copies,
 )
-from consensus.queries.namespaces import map_namespaces
-from consensus.queries.recovery import mention_archive
-from consensus.queries.undo import can_undo, describe_retention
-from consensus.queries.volume_groups import can_have_pool
-from consensus.rights.access import Access
+from consensus.queries.volumes.volume_groups import can_have_pool
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
-from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.gateway import (
     ARRIVED,
     COPY,
@@ -69,6 +68,7 @@ from runtime.volumes.results import (
     VolumeStorageFull,
     VolumeUnreachable,
 )
+from runtime.volumes.sync.folder_plan import SyncReport
 
 log = structlog.get_logger()
 

@@ -17,9 +17,9 @@ from api.http.responses import Response, Stream
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.volume_data import confirm_writer, require_local_volume, require_node_id
+from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.volume import Volume
-from consensus.rights.access import Access
 from runtime.volumes.browsing import FileEntry, split_path
 from runtime.volumes.gateway import LIST_FILES, FileRequest
 

@@ -13,12 +13,18 @@ from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.volume_copies import authorise_companions
+from consensus.authorization.access import Access
 from consensus.commands import BeginHandover, CancelHandover
 from consensus.model.namespace import format_for_command, short
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import list_active_users, records_copies
-from consensus.queries.volume_groups import can_have_pool, find_companions, find_group, is_in_pool, list_with_data
-from consensus.rights.access import Access
+from consensus.queries.volumes.copy_records import list_active_users, records_copies
+from consensus.queries.volumes.volume_groups import (
+    can_have_pool,
+    find_companions,
+    find_group,
+    is_in_pool,
+    list_with_data,
+)
 from consensus.store.state import State
 
 

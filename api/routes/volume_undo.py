@@ -5,16 +5,17 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.dispatch.call import Call
-from api.dispatch.turns import lock_volume
+from api.dispatch.operation_lock import lock_volume
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.archive_reach import describe_newer_wal_archive
 from api.routes.earlier_backups import warn_about_earlier_backups
 from api.routes.stored_dumps import choose_backup, is_dump
 from api.routes.volume_data import choose_data_node, find_schedule, find_snapshot, require_local_volume, require_node_id
+from api.routes.wal_archive_hint import describe_newer_wal_archive
+from consensus.authorization.access import Access
 from consensus.commands import DeleteKeptCopy, UndoVolume
 from consensus.encoding.timestamp import format_utc
 from consensus.model.copy_record import KeptCopy
@@ -22,16 +23,15 @@ from consensus.model.namespace import short
 from consensus.model.operation import Step
 from consensus.model.quantity import duration_text, size_text
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import (
+from consensus.queries.backups.recovery import mention_archive
+from consensus.queries.backups.undo import can_undo, describe_retention, find_undo, get_undo_s
+from consensus.queries.volumes.copy_records import (
     describe_unreachable_data,
     find_live_copy,
     is_lost_or_removed,
     list_active_users,
     records_copies,
 )
-from consensus.queries.recovery import mention_archive
-from consensus.queries.undo import can_undo, describe_retention, find_undo, get_undo_s
-from consensus.rights.access import Access
 from runtime.volumes.backups.names import parse_name
 from runtime.volumes.gateway import EXPLAIN_NO_UNDO_COPY, UNDO_SYNC, UndoSyncRequest
 from runtime.volumes.results import VolumeUnreachable

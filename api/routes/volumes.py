@@ -8,26 +8,26 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.noun import ReadContext, ResourceType
+from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.volume_copies import Copies, FailoverMode, VolumeChanged, read_policy
 from api.specs.mirror_warnings import warn_of_policy, warn_of_size
 from api.views.replication import make_replication
 from api.views.volume import VolumeItem, volume_item
+from consensus.authorization.access import Access
 from consensus.commands import CreateVolume, DeleteVolume
 from consensus.log.features import FIELDS_SINCE, GUARDED_SERVERS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.quantity import Duration, Memory
 from consensus.model.volume import ServerAccess, Volume
-from consensus.queries.copy_records import describe_unreachable_data
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.volume_groups import make_default_policy
-from consensus.rights.access import Access
+from consensus.queries.volumes.copy_records import describe_unreachable_data
+from consensus.queries.volumes.volume_groups import make_default_policy
 from consensus.store.names import find_or_make_key
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from api.http.errors import MethodNotAllowed, NotFound
 from api.http.request import Request
 from api.http.responses import Reply, make_reply
-from consensus.replica.challenges import AcmeChallenges
+from consensus.replica.acme_challenges import AcmeChallenges
 
 
 async def respond(challenges: AcmeChallenges, request: Request) -> Reply:

@@ -14,7 +14,7 @@ from api.http.proxies import came_by_domain, find_client_address, find_client_sc
 from api.http.request import Request
 from api.http.responses import Reply, make_reply
 from api.interfaces.installer import Installer
-from consensus.queries.machine_progress import STAGES, find_reporting_machine, plan_progress
+from consensus.queries.nodes.machine_progress import STAGES, find_reporting_machine, plan_progress
 from runtime.user_urls import Network
 
 SCRIPT = "/install"

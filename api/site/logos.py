@@ -34,7 +34,7 @@ async def respond(services: Services, request: Request) -> Reply | None:
         or not hmac.compare_digest(parts[3], source.logo_key)
     ):
         return None
-    from api.formats.catalog import logo_files, logos
+    from api.stacks.catalog import logo_files, logos
 
     data = await services.get_shared(logos.Logos).read(services, source, parts[4])
     if (media_type := logo_files.detect_media_type(data)) is None:

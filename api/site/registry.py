@@ -17,9 +17,9 @@ from api.dispatch.dispatcher import Caller, Dispatcher
 from api.http.errors import ApiError, RequestTimeout, translate
 from api.http.request import Request
 from api.http.responses import Reply
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
-from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 from runtime.registry.messages import TOKEN_USER, RegistryCaller, RegistryRequest, RegistryResponse, error_response
 

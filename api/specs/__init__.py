@@ -8,9 +8,9 @@ data_body.py        decodes secret values and config file contents from request 
 engine_warnings.py  warnings about specs that container engines interpret unexpectedly
 identical_images.py keeps the running digest if a new digest resolves to the same image for the replicas
 image_pins.py       resolves the images of a deploy to digests, once, on the node that receives the request
-kept_images.py      decides when an update keeps the running digest even though the tag may have moved
+retained_digests.py  decides when an update keeps the running digest even though the tag may have moved
 port_warnings.py    warnings about ports published in `host` mode
 secret_values.py    compares the encrypted values of secrets with plaintext values
-side_by_side.py     looks up the images of a spec concurrently
+parallel_image_lookup.py  looks up the images of a spec concurrently
 stored_inputs.py    prevents privilege escalation through inputs that a less privileged user has stored
 """

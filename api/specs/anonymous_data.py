@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from api.deps import ImageVolumes
 from api.dispatch.call import Call
-from api.specs.side_by_side import run_for_each
+from api.specs.parallel_image_lookup import run_for_each
 from consensus.apply.rollout import must_roll, target_spec
 from consensus.log.features import ANONYMOUS_VOLUMES
 from consensus.model.anonymous_volume import containers_of, keeps_image_volumes

@@ -13,13 +13,13 @@ from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
 from api.specs.identical_images import keep_digests_if_identical
 from api.specs.image_pins import Pins
-from api.specs.kept_images import RunningImages, changes_only_routes, is_from_catalog
+from api.specs.retained_digests import RunningImages, changes_only_routes, is_from_catalog
 from consensus.commands import CreateDeployment
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.deployment import Change
 from consensus.model.strategy import Strategy
 from consensus.outcomes import Recorded
-from consensus.queries.writers import describe_broken_limit
+from consensus.queries.volumes.writers import describe_broken_limit
 
 
 class Update(Struct, frozen=True):

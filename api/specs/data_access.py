@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from api.dispatch.call import Call
 from api.resources.names import get_read_need
+from consensus.authorization.access import Access
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
-from consensus.rights.access import Access
+from consensus.queries.apps import data_uses
 
 
 def authorise_data_access(call: Call, spec: WorkloadSpec) -> None:

@@ -13,8 +13,8 @@ from consensus.model.namespace import short
 from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
-from consensus.queries.domains import get_domain_ports
+from consensus.queries.apps import data_uses
+from consensus.queries.network.domains import get_domain_ports
 from consensus.queries.runnable_images import explain_unrunnable_image
 
 

@@ -4,7 +4,7 @@ The digest is stored with the spec, so that all replicas run the same image, whe
 are resolved when a client names them: in a deploy, in a PUT of a whole spec without `image_digest`, in the `image` of a
 deployment, and in its hooks and variants. Scaling, rollbacks and deployments that change other settings keep the stored
 digest. Restarts, and file deploys that leave an app unchanged, also keep it unless they ask for `refresh`. See
-`kept_images` and `identical_images` for the other cases in which the running digest is kept.
+`retained_digests` and `identical_images` for the other cases in which the running digest is kept.
 
 An unreachable registry does not prevent a deploy. An image that the app already uses keeps its digest. Any other image
 is deployed by its tag, which each node then resolves itself. The response reports this in `warnings`.
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from api.deps import ImageMissing, ImageUnresolved
 from api.dispatch.call import Call
-from api.specs.side_by_side import run_for_each
+from api.specs.parallel_image_lookup import run_for_each
 from consensus.log.features import FIELDS_SINCE
 from consensus.model.app_spec import AppSpec
 from consensus.model.image import ImageFound, lacks_digest, with_digest

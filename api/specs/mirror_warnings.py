@@ -10,10 +10,10 @@ from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_group import MIN_NODES_TO_FENCE, SYNC_INTERVAL_S
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.architectures import find_architecture, has_database, has_different_architecture
-from consensus.queries.copy_records import is_member, list_active_users
-from consensus.queries.durable_responses import is_synchronous
-from consensus.queries.volume_groups import (
+from consensus.queries.volumes.architectures import find_architecture, has_database, has_different_architecture
+from consensus.queries.volumes.copy_records import is_member, list_active_users
+from consensus.queries.volumes.durable_responses import is_synchronous
+from consensus.queries.volumes.volume_groups import (
     can_have_pool,
     explain_unfenceable,
     find_policy,

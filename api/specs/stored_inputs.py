@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from api.auth.identity import InputLimit
 from api.dispatch.call import Call
+from consensus.authorization.namespace_scope import EVERYWHERE, NamespaceScope
 from consensus.log.features import INPUT_AUTHORS
 from consensus.model.namespace import short
 from consensus.model.ownership import AuthorRights, lowest_permission_level
 from consensus.model.secret import Secret
 from consensus.model.versions import Versioned
-from consensus.queries.authors import find_author_permissions, get_version
-from consensus.rights.reach import EVERYWHERE, NamespaceScope
+from consensus.queries.security.authors import find_author_permissions, get_version
 
 
 def limit_to_author_permissions(call: Call, row: Versioned | None, namespace: str, version: int = 0) -> None:

@@ -11,7 +11,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind
 from consensus.model.node import Node, NodeStatus, format_node_ids
-from consensus.queries.addresses import is_preferred_holder, list_candidates
+from consensus.queries.network.addresses import is_preferred_holder, list_candidates
 from consensus.store.state import State
 from runtime.addresses.services import AddressStatus
 

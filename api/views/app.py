@@ -52,13 +52,13 @@ from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Amount, Strategy
 from consensus.model.task import Health, Task, TaskState
 from consensus.model.workload import Toleration
-from consensus.queries.endings import find_failed_dependency
-from consensus.queries.first_start import choose_watch_s
-from consensus.queries.followed_apps import awaits_restart
+from consensus.queries.apps.dependencies import find_failed_dependency
+from consensus.queries.apps.first_start import choose_watch_s
+from consensus.queries.apps.followed_apps import awaits_restart
+from consensus.queries.apps.new_versions import find_new_versions
+from consensus.queries.backups.restores import is_held
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.new_versions import find_new_versions
-from consensus.queries.restores import is_held
-from consensus.queries.stranded import list_stranded_volumes
+from consensus.queries.nodes.stranded import list_stranded_volumes
 from consensus.store.anonymous_volumes import describe_loss
 from consensus.store.names import make_reference
 from consensus.store.state import State

@@ -19,7 +19,7 @@ from consensus.model.resources import Resources
 from consensus.model.side_container import SideContainer
 from consensus.model.task import DesiredState, Task, TaskState, TaskStatus
 from consensus.model.volume_group import PolicyRequest
-from consensus.queries.stranded import describe_stranded
+from consensus.queries.nodes.stranded import describe_stranded
 from consensus.store.state import State
 
 

@@ -11,11 +11,11 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.database import ARCHIVE_PERIOD_S, Database, MajorUpgrade
 from consensus.model.namespace import format_for_command, short
 from consensus.model.task import TaskState
-from consensus.queries.copy_records import is_lost_or_removed
-from consensus.queries.databases import find_present_data, find_stream, find_synchronous_node, list_archives
-from consensus.queries.endings import is_stopped
-from consensus.queries.volume_groups import count_copies
-from consensus.queries.waits import describe_awaited_by_upgrade
+from consensus.queries.apps.dependencies import is_stopped
+from consensus.queries.stacks.waits import describe_awaited_by_upgrade
+from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.databases import find_present_data, find_stream, find_synchronous_node, list_archives
+from consensus.queries.volumes.volume_groups import count_copies
 from consensus.store.state import State
 from runtime.databases.services import ArchiveStatus, ServerStatus
 

@@ -20,18 +20,18 @@ from consensus.model.image import known_digest
 from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting, BlueGreen
 from consensus.model.wait import AwaitsApps, sentence
-from consensus.queries.data_uses import list_data_mounts
-from consensus.queries.domain_health import describe_domain_problem, list_deployment_problems
-from consensus.queries.endings import list_awaited
-from consensus.queries.operations import describe_wait, find_rollback_conflict, find_rollout_conflict
-from consensus.queries.progress import (
+from consensus.queries.apps.data_uses import list_data_mounts
+from consensus.queries.apps.dependencies import list_awaited
+from consensus.queries.apps.progress import (
     Progress,
     describe_failures,
     describe_scheduling_blocker,
     list_new_tasks,
     measure_progress,
 )
-from consensus.queries.stop_order import may_run
+from consensus.queries.apps.stop_order import may_run
+from consensus.queries.network.domain_health import describe_domain_problem, list_deployment_problems
+from consensus.queries.stacks.operations import describe_wait, find_rollback_conflict, find_rollout_conflict
 from consensus.store.state import State
 
 _LONG_GRACE_PERIOD_S = 10.0

@@ -10,7 +10,8 @@ from typing import Literal
 from msgspec import Struct
 
 from api.views.certificate import certificate_item
-from api.views.on_demand import LazyMapping
+from api.views.lazy_mapping import LazyMapping
+from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.log.features import OBSERVED_DOMAINS
 from consensus.model.app import App
 from consensus.model.domain_health import Trouble
@@ -19,10 +20,9 @@ from consensus.model.findings import ABOUT_PORTS
 from consensus.model.http_route import OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.setting import section_of
-from consensus.queries.certificates import CertificateIndex, make_certificate_index
-from consensus.queries.domain_health import describe_domain_problem, list_domain_problems
-from consensus.queries.domains import find_domain_problem, get_api_domain
-from consensus.rights.reach import NamespaceScope
+from consensus.queries.network.certificates import CertificateIndex, make_certificate_index
+from consensus.queries.network.domain_health import describe_domain_problem, list_domain_problems
+from consensus.queries.network.domains import find_domain_problem, get_api_domain
 from consensus.store import lookups
 from consensus.store.state import State
 

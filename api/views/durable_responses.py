@@ -14,14 +14,14 @@ from consensus.model.alert import AlertKind
 from consensus.model.copy_record import live_id
 from consensus.model.namespace import short
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.durable_responses import (
+from consensus.queries.volumes.durable_responses import (
     explain_out_of_sync,
     is_gated,
     list_durable_apps,
     list_replicated_groups,
     requires_mirror,
 )
-from consensus.queries.volume_groups import count_copies, has_lost_writer
+from consensus.queries.volumes.volume_groups import count_copies, has_lost_writer
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -10,7 +10,7 @@ from consensus.model.job import JobSpec
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus, format_node_ids
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.isolation_needs import UNGUARDED_LABEL, may_run_on, name_guard
+from consensus.queries.network.isolation_needs import UNGUARDED_LABEL, may_run_on, name_guard
 from consensus.store.state import State
 
 

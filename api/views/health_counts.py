@@ -8,12 +8,12 @@ from typing import Literal, NamedTuple
 
 from api.views.container import is_state_unknown
 from consensus.apply.node import health_word
+from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.app import App
 from consensus.model.node import Node
 from consensus.model.service import Service
 from consensus.model.task import Health, Task, TaskState
-from consensus.queries.drain import omit_waiting_successors
-from consensus.rights.reach import NamespaceScope
+from consensus.queries.nodes.drain import omit_waiting_successors
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
 

@@ -7,7 +7,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.image_scan import ImageScan, Severity, Vulnerability, describe_gaps, scan_key, severity_counts
-from consensus.queries.image_policy import describe_violation, evaluate_images, list_images
+from consensus.queries.apps.image_policy import describe_violation, evaluate_images, list_images
 from consensus.store.state import State
 
 

@@ -7,7 +7,7 @@ from msgspec import Struct
 from api.views.owner import name_owner
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
-from consensus.queries.image_updates import list_new_images
+from consensus.queries.apps.image_updates import list_new_images
 from consensus.store.state import State
 
 

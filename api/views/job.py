@@ -15,7 +15,7 @@ from consensus.model.namespace import short
 from consensus.model.run import Run
 from consensus.model.schedule import next_due_s
 from consensus.model.task import Task
-from consensus.queries.job_dependencies import explain_hold
+from consensus.queries.apps.job_dependencies import explain_hold
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from api.views.on_demand import LazyMapping
+from api.views.lazy_mapping import LazyMapping
+from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.namespace import DEFAULT
 from consensus.queries.namespaces import NAMED_TABLES
-from consensus.rights.reach import NamespaceScope
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -9,17 +9,17 @@ from msgspec import Struct
 from api.deps import ClusterView, MemberView
 from api.views.container import display_status
 from api.views.fields import same_fields
+from consensus.authorization.access import Access, RequiredPermission
+from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.encoding.timestamp import format_utc
 from consensus.model.devices import list_units
 from consensus.model.network import OverlayMode, OverlayStatus
 from consensus.model.node import Node, NodeStatus
 from consensus.model.operation import Step
-from consensus.queries.devices import map_device_holders
-from consensus.queries.drain import measure_drain_progress
-from consensus.queries.operations import RULES, describe_wait, list_node_conflicts
-from consensus.queries.volume_moves import list_mirrored
-from consensus.rights.access import Access, RequiredPermission
-from consensus.rights.reach import NamespaceScope
+from consensus.queries.apps.devices import map_device_holders
+from consensus.queries.nodes.drain import measure_drain_progress
+from consensus.queries.stacks.operations import RULES, describe_wait, list_node_conflicts
+from consensus.queries.volumes.volume_moves import list_mirrored
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 

@@ -9,8 +9,8 @@ from msgspec import Struct
 
 from consensus.model.namespace import short
 from consensus.model.ownership import DelegateKind
-from consensus.queries import owners
-from consensus.queries.delegates import Delegate
+from consensus.queries.security import owners
+from consensus.queries.security.delegates import Delegate
 from consensus.store.state import State
 
 

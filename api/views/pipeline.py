@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from api.views.fields import same_fields
-from api.views.on_demand import LazyMapping
+from api.views.lazy_mapping import LazyMapping
 from api.views.owner import name_owner
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc

@@ -9,7 +9,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.pipeline_run import CaseCounts, Commit, Deployed, PipelineRun, PipelineRunStatus
-from consensus.queries.pipeline_turns import TenantRunSlots
+from consensus.queries.stacks.pipeline_queue import TenantRunSlots
 from consensus.store.state import State
 
 

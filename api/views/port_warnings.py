@@ -5,8 +5,8 @@ from __future__ import annotations
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.namespace import short
-from consensus.queries.awaited_ports import find_awaited_ports
-from consensus.queries.expected_ports import collect_declared_ports
+from consensus.queries.apps.awaited_ports import find_awaited_ports
+from consensus.queries.apps.expected_ports import collect_declared_ports
 from consensus.store.state import State
 from runtime.health.port_verdict import describe_closed
 

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 from msgspec import Struct, field
 
+from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.encoding.timestamp import format_utc
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.reboot import RebootStatus, Stage
-from consensus.queries.reboots import find_reboot
-from consensus.rights.reach import NamespaceScope
+from consensus.queries.nodes.reboots import find_reboot
 from consensus.store.state import State
 
 _MAX_TIMEOUT_S = 7 * 86400.0

@@ -10,10 +10,10 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Setback, VolumeGroup, VolumePolicy
-from consensus.queries.copy_records import is_lost_or_removed
-from consensus.queries.durable_responses import explain_missing_writes
-from consensus.queries.operations import describe_wait, find_move_conflict
-from consensus.queries.volume_groups import (
+from consensus.queries.stacks.operations import describe_wait, find_move_conflict
+from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.durable_responses import explain_missing_writes
+from consensus.queries.volumes.volume_groups import (
     explain_kept_apps,
     find_group,
     find_zone,
@@ -23,8 +23,8 @@ from consensus.queries.volume_groups import (
     predict_failover_problem,
 )
 from consensus.store.state import State
+from runtime.volumes.mirrors.lag_clock import UNKNOWN_AGE_S
 from runtime.volumes.mirrors.services import MirrorStatus
-from runtime.volumes.mirrors.stamps import UNKNOWN_AGE_S
 
 ReadRounds = Callable[[VolumeGroup], Mapping[str, Mapping[str, MirrorStatus]]]
 """A function that returns the latest sync status of a volume group's mirrors, by node ID and volume key.

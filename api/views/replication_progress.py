@@ -13,16 +13,16 @@ from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
-from consensus.queries.databases import map_synchronous_nodes
-from consensus.queries.volume_groups import (
+from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
+from consensus.queries.volumes.databases import map_synchronous_nodes
+from consensus.queries.volumes.volume_groups import (
     awaits_pool_move,
     find_group,
     find_initializing_user,
     is_in_pool,
     merge_policies,
 )
-from consensus.queries.volume_moves import explain_initializing
+from consensus.queries.volumes.volume_moves import explain_initializing
 from consensus.store.state import State
 
 

@@ -8,12 +8,12 @@ from api.views.container import time_or_none
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import STACK_STATES
 from consensus.model.restore import Restore, RestoreKind, RestoreStatus, VolumeRestore, VolumeSource
-from consensus.queries import restores
-from consensus.queries.copy_records import is_lost_or_removed
-from consensus.queries.operations import describe_wait, find_restore_conflict
-from consensus.queries.restore_progress import observe_restore
-from consensus.queries.stack_deploys import find_row, is_migration
-from consensus.queries.undo import get_undo_s
+from consensus.queries.backups import restores
+from consensus.queries.backups.restore_progress import observe_restore
+from consensus.queries.backups.undo import get_undo_s
+from consensus.queries.stacks.operations import describe_wait, find_restore_conflict
+from consensus.queries.stacks.stack_deploys import find_row, is_migration
+from consensus.queries.volumes.copy_records import is_lost_or_removed
 from consensus.store.state import State
 
 _MAX_LISTED_NAMES = 3

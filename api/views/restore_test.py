@@ -10,8 +10,8 @@ from msgspec import Struct
 from api.views.container import time_or_none
 from api.views.restore import view_restore
 from consensus.model.backup_policy import StackBackup
-from consensus.queries.clones import compute_test_due_s
-from consensus.queries.restores import find_newest_restore
+from consensus.queries.backups.clones import compute_test_due_s
+from consensus.queries.backups.restores import find_newest_restore
 from consensus.store.state import State
 
 _Status = Literal["untested", "queued", "running", "passed", "data_verified", "failed", "skipped"]

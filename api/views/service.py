@@ -13,7 +13,7 @@ from consensus.model.namespace import domain, short
 from consensus.model.quantity import Duration
 from consensus.model.service import Protocol, Service, ServiceCheck, ServicePort
 from consensus.model.task import Health, Task, TaskState
-from consensus.queries.endpoints import is_endpoint
+from consensus.queries.network.endpoints import is_endpoint
 from consensus.store.state import State
 
 

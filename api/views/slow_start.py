@@ -7,10 +7,10 @@ from consensus.model.deployment import DeploymentStatus
 from consensus.model.findings import FindingKind
 from consensus.model.namespace import short
 from consensus.model.task import Task, TaskState
-from consensus.queries.deadline import find_deadline_s
-from consensus.queries.progress import FAILURE_OUTCOMES
+from consensus.queries.apps.deadline import find_deadline_s
+from consensus.queries.apps.progress import FAILURE_OUTCOMES
 from consensus.store.state import State
-from runtime.health.checkup import READY_WITHIN_S
+from runtime.health.aggregation import READY_WITHIN_S
 
 
 def describe_port_wait(state: State, task: Task) -> str:

@@ -17,14 +17,14 @@ from api.views.domain import make_url
 from api.views.durable_responses import DurabilityView, make_durability
 from api.views.fields import same_fields
 from api.views.job import JobItem, job_item, list_stack_jobs
-from api.views.on_demand import LazyMapping
+from api.views.lazy_mapping import LazyMapping
 from api.views.stack_cause import StackFailureCause, describe_stack_cause
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
-from api.views.stack_intent import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied
-from api.views.stack_layers import StackLayerData
+from api.views.stack_drift import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied
 from api.views.stack_source import StackSource, describe_source
 from api.views.stack_summary import HEALTHY_APP_STATUSES, StackSummary, SummaryInputs, summarise_stack
 from api.views.stack_topology import StackMember, describe_topology
+from api.views.writable_layer_data import StackLayerData
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
@@ -33,12 +33,12 @@ from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import SETTINGS_SECRET
-from consensus.queries.domain_health import describe_domain_problem, list_persistent_problems
-from consensus.queries.first_start import find_proven_at_s
-from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.apps.first_start import find_proven_at_s
+from consensus.queries.backups.protection import Protection, rate_protection
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.protection import Protection, rate_protection
-from consensus.queries.stack_deploys import find_row, find_settings_version
+from consensus.queries.network.domain_health import describe_domain_problem, list_persistent_problems
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.stack_deploys import find_row, find_settings_version
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State

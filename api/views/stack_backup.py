@@ -15,9 +15,9 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import DirectoryTarget
 from consensus.model.backup_policy import OFF, BackupPolicy, PointResult, StackBackup, StackBackupSettings
 from consensus.model.recovery_point import Consistency, PointRetention, RecoveryPoint
-from consensus.queries import backup_checks, stack_backups
-from consensus.queries.backup_checks import CheckStatus
-from consensus.queries.verify_budget import plan_downloads
+from consensus.queries.backups import backup_checks, stack_backups
+from consensus.queries.backups.backup_checks import CheckStatus
+from consensus.queries.backups.verify_budget import plan_downloads
 from consensus.store.state import State
 
 _Status = Literal["unprotected", "waiting", "queued", "running", "succeeded", "failed", "off"]

@@ -19,7 +19,8 @@ from consensus.model.missing_database import (
 from consensus.model.namespace import short
 from consensus.model.remedies import CANNOT_RUN_IMAGE, suggest_correction, suggest_remedy
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
-from consensus.queries.domain_health import list_persistent_problems
+from consensus.queries.network.domain_health import list_persistent_problems
+from consensus.queries.network.unserved_domains import name_deploy_command
 from consensus.queries.root_causes import (
     UNSUCCESSFUL,
     RootCause,
@@ -28,9 +29,8 @@ from consensus.queries.root_causes import (
     find_unresolved_failure,
     list_following_alerts,
 )
-from consensus.queries.stack_deploys import find_row
-from consensus.queries.stack_history import Entry
-from consensus.queries.unserved_domains import name_deploy_command
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_history import Entry
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_resource_namespace, list_keys

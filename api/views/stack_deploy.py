@@ -21,11 +21,11 @@ from consensus.model.stack_deploy import (
     StackDeploy,
     StackDeployStatus,
 )
-from consensus.queries.adoptions import describe_awaited_step
-from consensus.queries.deploy_progress import ServiceProgress, ServiceState, observe_services
-from consensus.queries.inferred_state import infer_current_deploy
-from consensus.queries.stack_deploys import find_newest_deploy
-from consensus.queries.stack_state import find_current_deploy
+from consensus.queries.stacks.adoptions import describe_awaited_step
+from consensus.queries.stacks.deploy_progress import ServiceProgress, ServiceState, observe_services
+from consensus.queries.stacks.inferred_state import infer_current_deploy
+from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 _MAX_LISTED_NAMES = 3

@@ -17,8 +17,8 @@ from consensus.model.pipeline import FIRST_POLL_INTERVAL, PipelineBuild, Pipelin
 from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import IgnoredFile, PipelineStack, StackFormat
 from consensus.model.quantity import Duration
-from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.stack_drift import Drift, list_drift
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.stack_drift import Drift, list_drift
 from consensus.store.state import State
 
 

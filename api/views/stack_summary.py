@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from api.views.app import AppItem
 from api.views.stack_cause import is_overtaken
+from api.views.stack_drift import StackUnapplied
 from api.views.stack_history import StackHistoryEntry, describe_entry
-from api.views.stack_intent import StackUnapplied
 from api.views.stack_source import StackSource
 from consensus.model.restore import Restore
+from consensus.queries.network.unserved_domains import name_deploy_command
 from consensus.queries.root_causes import explain_entry
-from consensus.queries.stack_history import Entry, list_entries
-from consensus.queries.stack_state import find_current_deploy
-from consensus.queries.unserved_domains import name_deploy_command
+from consensus.queries.stacks.stack_history import Entry, list_entries
+from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 Tone = Literal["good", "busy", "warning", "bad", "quiet"]

@@ -6,7 +6,7 @@ from msgspec import Struct, structs
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.tenant import Defaults, Quotas, Tenant
-from consensus.queries.mirror_quota import count_tenant_use
+from consensus.queries.volumes.mirror_quota import count_tenant_use
 from consensus.store.state import State
 
 

@@ -11,7 +11,7 @@ from consensus.model.namespace import short
 from consensus.model.secret import Secret, SecretVersion
 from consensus.model.urls import without_credentials
 from consensus.model.versions import HELM_KIND, Versioned, version_id
-from consensus.queries import data_uses
+from consensus.queries.apps import data_uses
 from consensus.store.state import State
 
 

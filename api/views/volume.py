@@ -9,7 +9,7 @@ from functools import cache
 
 from msgspec import Struct
 
-from api.views.on_demand import LazyMapping
+from api.views.lazy_mapping import LazyMapping
 from api.views.replication import ReplicationView
 from api.views.replication_progress import ReplicationProgress, make_progress
 from consensus.encoding.timestamp import format_utc
@@ -19,16 +19,16 @@ from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import (
+from consensus.queries.backups.recovery import describe_missing, find_recovery, is_from_backup
+from consensus.queries.backups.undo import compute_end_s, find_undo
+from consensus.queries.nodes.stranded import describe_takeover, suggest_recovery
+from consensus.queries.volumes.copy_records import (
     describe_reason,
     describe_unreachable_data,
     find_live_copy,
     is_lost_or_removed,
 )
-from consensus.queries.recovery import describe_missing, find_recovery, is_from_backup
-from consensus.queries.stranded import describe_takeover, suggest_recovery
-from consensus.queries.undo import compute_end_s, find_undo
-from consensus.queries.volume_groups import find_owners, find_policy, is_in_pool
+from consensus.queries.volumes.volume_groups import find_owners, find_policy, is_in_pool
 from consensus.store.state import State
 
 

@@ -41,7 +41,7 @@ naming.py          resolves the names in a command to row keys
 network_policy.py  network policies
 node.py            nodes; subnets.py: their subnets in the overlay network
 operation.py       long operations that have no other row, and starting queued operations
-released_conflicts.py  the conflict checks of older feature levels, before the operation conflict table
+legacy_conflicts.py  the conflict checks of older feature levels, before the operation conflict table
 origin.py          the preconditions, idempotency key and audit note of a user's command
 ownership.py       assigns owners to objects on creation and when a user leaves
 destinations.py    records who changed where an owned object sends data

@@ -12,7 +12,7 @@ from consensus.commands import AnnounceHolder, AssignAddress, CreateAddress
 from consensus.model.address import MAX_ROUTER_ID, FloatingAddress
 from consensus.model.event import EventType
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.addresses import check_new_address
+from consensus.queries.network.addresses import check_new_address
 from consensus.store.state import State
 
 

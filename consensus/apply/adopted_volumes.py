@@ -14,10 +14,16 @@ from consensus.model.anonymous_volume import AnonymousMount, AppVolumes, SlotVol
 from consensus.model.app import App
 from consensus.model.copy_record import Undo, unique_name
 from consensus.model.stack_deploy import StackDeploy
-from consensus.queries.copy_records import list_active_users
-from consensus.queries.restores import find_volume_key
-from consensus.queries.stack_deploys import find_row
-from consensus.queries.volume_groups import belongs_in_pool, can_have_pool, map_companions, merge_policies, select_local
+from consensus.queries.backups.restores import find_volume_key
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.volumes.copy_records import list_active_users
+from consensus.queries.volumes.volume_groups import (
+    belongs_in_pool,
+    can_have_pool,
+    map_companions,
+    merge_policies,
+    select_local,
+)
 from consensus.store.state import State
 
 

@@ -22,8 +22,8 @@ from consensus.commands import (
 from consensus.model.adoption import Adoption, AdoptionStage
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.outcomes import AnyOutcome, Done, conflict
-from consensus.queries.adoptions import explain_adopting, is_abandoned
-from consensus.queries.stack_deploys import find_newest_deploy, list_deploys
+from consensus.queries.stacks.adoptions import explain_adopting, is_abandoned
+from consensus.queries.stacks.stack_deploys import find_newest_deploy, list_deploys
 
 _CHANGED = "the adoption has ended or changed meanwhile"
 

@@ -14,7 +14,7 @@ from consensus.commands import (
 from consensus.encoding.timestamp import parse_deadline
 from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence, sent_id
 from consensus.outcomes import AnyOutcome, Done, Refusal, invalid, not_found
-from consensus.queries import data_uses
+from consensus.queries.apps import data_uses
 
 
 def create(draft: Draft, command: CreateAlertReceiver) -> AnyOutcome:

@@ -32,10 +32,10 @@ from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries.copy_records import find_live_copy
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.volume_groups import find_group
-from consensus.queries.writers import is_of_app
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.volume_groups import find_group
+from consensus.queries.volumes.writers import is_of_app
 from consensus.store.anonymous_volumes import find_slot_volumes, is_left_behind, list_anonymous_mounts
 from consensus.store.names import make_key
 

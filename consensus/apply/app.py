@@ -7,7 +7,7 @@ from heapq import nsmallest
 
 from msgspec.structs import replace
 
-from consensus.apply import database, released_conflicts
+from consensus.apply import database, legacy_conflicts
 from consensus.apply.data_pins import check_secrets_and_configs, newest_versions, pinned
 from consensus.apply.draft import Draft
 from consensus.apply.http_route import domain_port_conflict, route_conflict
@@ -33,18 +33,18 @@ from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Deployed, Done, Refusal, RefusalCode, Scaled, conflict, invalid, not_found
-from consensus.queries.confinement import confines
-from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
-from consensus.queries.followed_apps import record_followed
-from consensus.queries.operations import explain_upgrade_refusal
-from consensus.queries.stack_state import returns_to_stop
-from consensus.queries.stop_order import has_dependents
+from consensus.queries.apps.dependencies import count_replicas_at_start, is_stopped, list_ended_replicas
+from consensus.queries.apps.followed_apps import record_followed
+from consensus.queries.apps.stop_order import has_dependents
+from consensus.queries.security.confinement import confines
+from consensus.queries.stacks.operations import explain_upgrade_refusal
+from consensus.queries.stacks.stack_state import returns_to_stop
 from consensus.store.anonymous_volumes import list_slots_with_data
 
 MAX_TASKS_PER_COMMAND = 500
 """Maximum number of replicas that one command creates or removes, to block the event loop for under 20 ms.
 
-The leader handles the rest later (`hivemind.orchestrator.replicas`).
+The leader handles the rest later (`hivemind.orchestrator.apps.replicas`).
 """
 
 
@@ -235,7 +235,7 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
     previous = app.spec.replicas
     if command.replicas > previous and (
         upgrading := explain_upgrade_refusal(draft.state, app.name)
-        or released_conflicts.explain_upgrading(draft.state, app.name)
+        or legacy_conflicts.explain_upgrading(draft.state, app.name)
     ):
         return conflict(upgrading)
     if command.reason:
@@ -278,7 +278,7 @@ def stop(draft: Draft, command: StopApp) -> AnyOutcome:
     app = draft.state.apps.get(command.name)
     if app is None or not app.spec.is_global:
         # The same entry may also stop this app's dependents, which must stop first
-        # (`hivemind.orchestrator.held_stops`).
+        # (`hivemind.orchestrator.apps.stop_order`).
         may_wait = app is not None and has_dependents(draft.state, app.spec)
         return scale(draft, ScaleApp(name=command.name, replicas=0), by_leader=may_wait)
     # For a global app, only record the stop. The leader then removes it from its nodes.

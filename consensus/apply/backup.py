@@ -30,8 +30,8 @@ from consensus.model.namespace import format_for_command, format_for_url
 from consensus.model.node import NodeStatus
 from consensus.model.operation import Step
 from consensus.outcomes import AnyOutcome, BackupStarted, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.operations import describe_wait, find_volume_conflict
-from consensus.queries.owners import explain_stop
+from consensus.queries.security.owners import explain_stop
+from consensus.queries.stacks.operations import describe_wait, find_volume_conflict
 from consensus.store.state import State
 
 

@@ -25,8 +25,8 @@ from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.recovery_point import make_point_id
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.backup_checks import describe_damage, describe_orphans
-from consensus.queries.stack_backups import (
+from consensus.queries.backups.backup_checks import describe_damage, describe_orphans
+from consensus.queries.backups.stack_backups import (
     NO_POLICY,
     apply_presence,
     describe_loss,

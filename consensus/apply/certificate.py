@@ -20,8 +20,8 @@ from consensus.model.event import EventType
 from consensus.model.namespace import format_for_url, short
 from consensus.model.secret import DataKey
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.certificates import list_dependents
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.network.certificates import list_dependents
 from consensus.store.names import find_or_make_key
 
 

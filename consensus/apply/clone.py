@@ -17,10 +17,10 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import StackBackup
 from consensus.model.clone import Clone, RestoreTestResult
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.backup_checks import has_testable_backup
-from consensus.queries.clones import has_ended, is_in_use, is_occupied
-from consensus.queries.previews import has_objects
-from consensus.queries.stack_backups import explain_suspension, get_stack_backup, is_covered
+from consensus.queries.backups.backup_checks import has_testable_backup
+from consensus.queries.backups.clones import has_ended, is_in_use, is_occupied
+from consensus.queries.backups.stack_backups import explain_suspension, get_stack_backup, is_covered
+from consensus.queries.stacks.previews import has_objects
 from consensus.store.tables import find_namespace, list_keys
 
 _OCCUPYING_TABLES = frozenset({"apps", "jobs", "volumes", "tasks"})

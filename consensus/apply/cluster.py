@@ -20,9 +20,9 @@ from consensus.model.cluster import Cluster
 from consensus.model.secret import DataKey
 from consensus.model.upgrade import Upgrade
 from consensus.outcomes import AnyOutcome, Done, conflict
-from consensus.queries import sealed
-from consensus.queries.hostnames import map_engine_hostnames
-from consensus.queries.isolation_needs import find_unguarded
+from consensus.queries.apps.hostnames import map_engine_hostnames
+from consensus.queries.network.isolation_needs import find_unguarded
+from consensus.queries.security import sealed
 from consensus.store import lookups
 
 

@@ -17,9 +17,9 @@ from consensus.model.image_pin import images_of, named_images
 from consensus.model.job import JobSpec
 from consensus.model.ownership import Person
 from consensus.outcomes import AnyOutcome, Done, Refusal, RefusalCode, not_found
-from consensus.queries import owners
-from consensus.queries.restores import list_retained_digests
-from consensus.queries.stack_deploys import list_retained_specs
+from consensus.queries.backups.restores import list_retained_digests
+from consensus.queries.security import owners
+from consensus.queries.stacks.stack_deploys import list_retained_specs
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys

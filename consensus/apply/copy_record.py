@@ -48,7 +48,10 @@ from consensus.model.namespace import short
 from consensus.model.operation import Step
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.copy_records import (
+from consensus.queries.backups.recovery import describe_missing
+from consensus.queries.backups.undo import may_expire
+from consensus.queries.stacks.operations import find_switch_conflict
+from consensus.queries.volumes.copy_records import (
     describe_kept,
     find_live_copy,
     is_lost_or_removed,
@@ -57,12 +60,9 @@ from consensus.queries.copy_records import (
     list_live_copies,
     records_copies,
 )
-from consensus.queries.data_transfers import find_pending_transfer
-from consensus.queries.failover_losses import describe_losses, list_newer_copies, name_alert_subject
-from consensus.queries.operations import find_switch_conflict
-from consensus.queries.recovery import describe_missing
-from consensus.queries.undo import may_expire
-from consensus.queries.volume_groups import belongs_in_pool, can_have_pool
+from consensus.queries.volumes.data_transfers import find_pending_transfer
+from consensus.queries.volumes.failover_losses import describe_losses, list_newer_copies, name_alert_subject
+from consensus.queries.volumes.volume_groups import belongs_in_pool, can_have_pool
 from consensus.store import lookups
 
 # -- live copies

@@ -16,8 +16,8 @@ from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, invalid
-from consensus.queries import data_uses
-from consensus.queries.new_versions import takes_newest
+from consensus.queries.apps import data_uses
+from consensus.queries.apps.new_versions import takes_newest
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)

@@ -21,8 +21,8 @@ from consensus.model.mounts import VolumeMount, normalize_path
 from consensus.model.task import DesiredState, Task, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter
 from consensus.outcomes import AnyOutcome, Done
-from consensus.queries.copy_records import find_live_copy, is_lost_or_removed, is_member
-from consensus.queries.data_transfers import (
+from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed, is_member
+from consensus.queries.volumes.data_transfers import (
     explain_no_copy,
     explain_no_filling,
     find_stored_source,

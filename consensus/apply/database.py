@@ -24,8 +24,10 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import Database, WalStream
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import (
+from consensus.queries.backups.restores import is_swapping
+from consensus.queries.stacks.stack_deploys import is_down
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.databases import (
     find_data_group,
     find_present_data,
     find_server_task,
@@ -34,9 +36,7 @@ from consensus.queries.databases import (
     may_commit_alone,
     may_confirm,
 )
-from consensus.queries.restores import is_swapping
-from consensus.queries.stack_deploys import is_down
-from consensus.queries.volume_groups import count_pool_hosts, make_database_policy
+from consensus.queries.volumes.volume_groups import count_pool_hosts, make_database_policy
 
 
 def protect_volumes(draft: Draft, spec: AppSpec) -> None:

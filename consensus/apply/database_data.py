@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import app as apps
-from consensus.apply import released_conflicts, rollout, volume_data
+from consensus.apply import legacy_conflicts, rollout, volume_data
 from consensus.apply.draft import Draft
 from consensus.apply.security_policy import refused_images
 from consensus.commands import (
@@ -31,19 +31,19 @@ from consensus.model.event import EventType
 from consensus.model.namespace import format_for_command, short
 from consensus.model.operation import Step
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.copy_records import find_live_copy, is_lost_or_removed, list_kept_copies
-from consensus.queries.databases import (
+from consensus.queries.apps.followed_apps import has_followers
+from consensus.queries.backups.undo import describe_retention
+from consensus.queries.nodes.resumption import explain_no_restart
+from consensus.queries.stacks.operations import explain_upgrade_refusal, find_upgrade_conflict
+from consensus.queries.stacks.waits import describe_awaited_by_upgrade
+from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed, list_kept_copies
+from consensus.queries.volumes.databases import (
     apply_server_image,
     find_present_data,
     list_volume_databases,
     read_server_image,
 )
-from consensus.queries.followed_apps import has_followers
-from consensus.queries.operations import explain_upgrade_refusal, find_upgrade_conflict
-from consensus.queries.resumption import explain_no_restart
-from consensus.queries.undo import describe_retention
-from consensus.queries.volume_groups import is_in_pool
-from consensus.queries.waits import describe_awaited_by_upgrade
+from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -55,7 +55,7 @@ def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
     database = draft.state.databases.get(command.app)
     if database is None or database.data is None or database.data.volume != command.volume:
         return conflict(f"app {command.app!r} is no longer a database with that volume")
-    if upgrading := released_conflicts.explain_upgrading(draft.state, command.app):
+    if upgrading := legacy_conflicts.explain_upgrading(draft.state, command.app):
         return conflict(upgrading)
     if refusal := volume_data.refuse_switch(draft, Step.UNDO, command.volume):
         return refusal
@@ -73,7 +73,7 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
         return refusal
     databases = list_volume_databases(draft.state, command.name)
     for database in databases:
-        if upgrading := released_conflicts.explain_upgrading(draft.state, database.app):
+        if upgrading := legacy_conflicts.explain_upgrading(draft.state, database.app):
             return conflict(upgrading)
         if refusal := _switch_image(draft, database, database.earlier_images.get(command.copy_id), "an undo"):
             return refusal
@@ -133,7 +133,7 @@ def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
     database = state.databases.get(command.app)
     if database is None or state.apps[command.app].spec.database is None:
         return not_found("database", command.app)
-    if upgrading := explain_upgrade_refusal(state, command.app) or released_conflicts.explain_upgrading(
+    if upgrading := explain_upgrade_refusal(state, command.app) or legacy_conflicts.explain_upgrading(
         state, command.app
     ):
         return conflict(upgrading)

@@ -17,10 +17,10 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeployPoint, StackDeploy
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal
-from consensus.queries.copy_records import is_lost_or_removed, list_live_copies
-from consensus.queries.deploy_points import find_awaited_deploy, find_owner, is_repair, list_due
-from consensus.queries.update_snapshots import get_snapshot_limit, list_update_snapshots
-from consensus.queries.volume_groups import is_in_pool
+from consensus.queries.backups.deploy_points import find_awaited_deploy, find_owner, is_repair, list_due
+from consensus.queries.volumes.copy_records import is_lost_or_removed, list_live_copies
+from consensus.queries.volumes.update_snapshots import get_snapshot_limit, list_update_snapshots
+from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import released_conflicts, rollout
+from consensus.apply import legacy_conflicts, rollout
 from consensus.apply.app import (
     check_priority_class,
     check_replica_bounds,
@@ -45,12 +45,12 @@ from consensus.model.event import EventType
 from consensus.model.mounts import VolumeMount
 from consensus.model.strategy import ABTesting, Canary, RollingUpdate
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, invalid, not_found
-from consensus.queries.confinement import confines
-from consensus.queries.databases import explain_forbidden_slots, explain_other_major
-from consensus.queries.migrations import find_lost_node
-from consensus.queries.operations import describe_wait, explain_upgrade_refusal, find_rollout_conflict
-from consensus.queries.restores import is_swapping
-from consensus.queries.writers import list_single_writer_volumes
+from consensus.queries.backups.restores import is_swapping
+from consensus.queries.security.confinement import confines
+from consensus.queries.stacks.migrations import find_lost_node
+from consensus.queries.stacks.operations import describe_wait, explain_upgrade_refusal, find_rollout_conflict
+from consensus.queries.volumes.databases import explain_forbidden_slots, explain_other_major
+from consensus.queries.volumes.writers import list_single_writer_volumes
 
 MAX_PENDING_DEPLOYMENTS = 20
 """Maximum number of pending deployments per app. Beyond that, the oldest are cancelled."""
@@ -184,7 +184,7 @@ def _check_spec(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
 
 
 def _check_spec_against_data(draft: Draft, spec: AppSpec) -> Refusal | None:
-    if upgrading := explain_upgrade_refusal(draft.state, spec.name) or released_conflicts.explain_upgrading(
+    if upgrading := explain_upgrade_refusal(draft.state, spec.name) or legacy_conflicts.explain_upgrading(
         draft.state, spec.name
     ):
         return conflict(upgrading)

@@ -15,10 +15,10 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment
 from consensus.model.ownership import OWNED_TABLES, DelegateKind, NodePower, Ownership, Person
 from consensus.model.strategy import ABTesting
-from consensus.queries import owners
-from consensus.queries.data_uses import resolve_secret
-from consensus.queries.delegates import EXPORTS, Delegate, describe_image_updates, find_delegate
-from consensus.queries.destinations import map_destinations, map_followed_images
+from consensus.queries.apps.data_uses import resolve_secret
+from consensus.queries.security import owners
+from consensus.queries.security.delegates import EXPORTS, Delegate, describe_image_updates, find_delegate
+from consensus.queries.security.destinations import map_destinations, map_followed_images
 from consensus.store import lookups
 from consensus.store.state import State
 

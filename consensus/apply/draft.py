@@ -34,8 +34,8 @@ from consensus.model.task import Task
 from consensus.model.tenant import NO_USAGE, Tenant
 from consensus.model.user import RevokedToken
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.databases import ends_confirmation, may_commit_alone
-from consensus.queries.stack_state import returns_to_stop
+from consensus.queries.stacks.stack_state import returns_to_stop
+from consensus.queries.volumes.databases import ends_confirmation, may_commit_alone
 from consensus.steps import Steps
 from consensus.store import lookups
 from consensus.store.declaration import Table

@@ -13,11 +13,11 @@ from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.namespace import short
 from consensus.model.stack_contents import StackContents
 from consensus.model.stack_rendering import Rendering
-from consensus.queries.data_uses import FIELDS, list_data_mounts
-from consensus.queries.new_versions import awaits_version
-from consensus.queries.stack_deploys import find_row
-from consensus.queries.stack_rendering import find_rendering
-from consensus.queries.volume_groups import find_policy
+from consensus.queries.apps.data_uses import FIELDS, list_data_mounts
+from consensus.queries.apps.new_versions import awaits_version
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.volumes.volume_groups import find_policy
 from consensus.store.state import State
 
 

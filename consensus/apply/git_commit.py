@@ -24,11 +24,11 @@ from consensus.model.pipeline_stack import DeployedCommit, Fingerprints
 from consensus.model.stack_deploy import StackDeployStatus, make_deploy_id
 from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_state import CurrentDeploy
-from consensus.queries.git_stacks import find_commit, find_desired_run, find_last_result, find_stack_pipeline
-from consensus.queries.stack_deploys import list_deploys
-from consensus.queries.stack_drift import take_fingerprint, take_fingerprints
-from consensus.queries.stack_rendering import find_rendering
-from consensus.queries.stack_state import find_current_deploy
+from consensus.queries.stacks.git_stacks import find_commit, find_desired_run, find_last_result, find_stack_pipeline
+from consensus.queries.stacks.stack_deploys import list_deploys
+from consensus.queries.stacks.stack_drift import take_fingerprint, take_fingerprints
+from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 

@@ -8,8 +8,8 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import AUTO, OFF, HttpRoute
 from consensus.model.namespace import short
 from consensus.outcomes import Refusal, conflict, invalid
-from consensus.queries.certificates import exists
-from consensus.queries.domains import (
+from consensus.queries.network.certificates import exists
+from consensus.queries.network.domains import (
     find_route_owner,
     get_api_domain,
     get_domain_ports,

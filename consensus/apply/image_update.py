@@ -16,8 +16,8 @@ from consensus.model.image import pinned
 from consensus.model.image_pin import digests_by_image, images_of, replace_digests, with_digests
 from consensus.model.image_update import ImageCheck, NewImage
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.image_updates import list_due_images, list_rolled_back
-from consensus.queries.owners import explain_stop
+from consensus.queries.apps.image_updates import list_due_images, list_rolled_back
+from consensus.queries.security.owners import explain_stop
 from consensus.store.state import State
 
 

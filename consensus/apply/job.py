@@ -32,9 +32,9 @@ from consensus.model.job import Job
 from consensus.model.namespace import format_for_url
 from consensus.model.run import JobRunStatus, Run
 from consensus.outcomes import AnyOutcome, Done, RunStarted, conflict, not_found
-from consensus.queries.confinement import confines
-from consensus.queries.job_dependencies import explain_hold, hash_containers, is_unreleased
-from consensus.queries.owners import explain_stop
+from consensus.queries.apps.job_dependencies import explain_hold, hash_containers, is_unreleased
+from consensus.queries.security.confinement import confines
+from consensus.queries.security.owners import explain_stop
 from consensus.store.tenancy import compute_run_use, count_active_runs, describe_overdraft
 
 

@@ -26,8 +26,8 @@ from consensus.model.login_provider import GroupMapping, LoginProvider, Provider
 from consensus.model.tenant import TenantRole
 from consensus.model.user import RevokedToken, User
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries import data_uses
-from consensus.queries.provider_users import find_account, find_provider
+from consensus.queries.apps import data_uses
+from consensus.queries.security.provider_users import find_account, find_provider
 from consensus.store.state import State
 
 _MAX_STEM_LENGTH = 26

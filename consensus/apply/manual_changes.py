@@ -16,9 +16,9 @@ from consensus.model.mounts import DataMount
 from consensus.model.spec_merge import list_differences, name_field
 from consensus.model.stack_rendering import Rendering
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
-from consensus.queries.stack_deploys import find_row
-from consensus.queries.stack_rendering import find_rendering
+from consensus.queries.apps import data_uses
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)

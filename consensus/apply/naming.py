@@ -26,7 +26,7 @@ from consensus.model.job import JobSpec
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, invalid
-from consensus.queries import data_uses
+from consensus.queries.apps import data_uses
 from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_namespaces
 from consensus.store.names import find_or_make_key, make_reference, resolve_reference
 from consensus.store.state import State

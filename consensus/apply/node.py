@@ -31,11 +31,11 @@ from consensus.model.node import ConditionKind, Node, NodeCondition, NodeFacts, 
 from consensus.model.operation import Step
 from consensus.model.task import Health, Task, TaskState
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.leaving import explain_last_node
-from consensus.queries.operations import list_node_conflicts
-from consensus.queries.resumption import map_interrupted
-from consensus.queries.stack_deploys import is_migration
-from consensus.queries.volume_moves import list_last_copies, list_written
+from consensus.queries.nodes.leaving import explain_last_node
+from consensus.queries.nodes.resumption import map_interrupted
+from consensus.queries.stacks.operations import list_node_conflicts
+from consensus.queries.stacks.stack_deploys import is_migration
+from consensus.queries.volumes.volume_moves import list_last_copies, list_written
 from consensus.store.state import State
 
 _GONE = (NodeStatus.LOST, NodeStatus.LEFT, NodeStatus.JOINING)

@@ -13,8 +13,8 @@ from consensus.apply.draft import Draft
 from consensus.commands import BeginOperation, EndOperation, ResumeOperations
 from consensus.model.operation import Operation
 from consensus.outcomes import AnyOutcome, Done, conflict
-from consensus.queries.claims import is_alive, list_operations
-from consensus.queries.operations import explain_refusal, find_operation_conflict, make_operation_scope
+from consensus.queries.stacks.claims import is_alive, list_operations
+from consensus.queries.stacks.operations import explain_refusal, find_operation_conflict, make_operation_scope
 
 
 def begin(draft: Draft, command: BeginOperation) -> AnyOutcome:

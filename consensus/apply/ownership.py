@@ -16,9 +16,15 @@ from consensus.log.features import INPUT_AUTHORS, OWNERS
 from consensus.model.origin import Origin
 from consensus.model.ownership import OWNED_TABLES, DelegateKind, NodePower, Ownership, Person, make_ownership_id
 from consensus.model.pipeline import Pipeline
-from consensus.queries import owners
-from consensus.queries.delegates import Delegate, describe_image_updates, find_delegate, list_delegates, list_deployed
-from consensus.queries.dumps import list_node_privileges
+from consensus.queries.backups.dumps import list_node_privileges
+from consensus.queries.security import owners
+from consensus.queries.security.delegates import (
+    Delegate,
+    describe_image_updates,
+    find_delegate,
+    list_delegates,
+    list_deployed,
+)
 from consensus.store.state import State
 
 _KIND_OF_TABLE = {table: kind for kind, table in OWNED_TABLES.items()}

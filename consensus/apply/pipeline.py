@@ -32,10 +32,11 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, PipelineRunStatus
 from consensus.model.preview import PreviewLink
 from consensus.outcomes import AnyOutcome, Done, Refusal, RunStarted, conflict, invalid, not_found
-from consensus.queries import owners, previews
-from consensus.queries.delegates import find_delegate
-from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.security import owners
+from consensus.queries.security.delegates import find_delegate
+from consensus.queries.stacks import previews
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store import lookups
 from consensus.store.names import find_key
 from consensus.store.state import State

@@ -50,15 +50,15 @@ from consensus.model.restore import Restore
 from consensus.model.secret import SecretAccess
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, RunStarted, conflict, not_found
-from consensus.queries import owners
-from consensus.queries.delegates import has_node_privileges
-from consensus.queries.dumps import list_node_privileges
-from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.backups.dumps import list_node_privileges
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.stack_deploys import list_deploys
-from consensus.queries.stack_drift import take_fingerprints
-from consensus.queries.stack_history import choose_position, is_failed_build
-from consensus.queries.stack_state import find_current_deploy
+from consensus.queries.security import owners
+from consensus.queries.security.delegates import has_node_privileges
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.stack_deploys import list_deploys
+from consensus.queries.stacks.stack_drift import take_fingerprints
+from consensus.queries.stacks.stack_history import choose_position, is_failed_build
+from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store import lookups
 from consensus.store.names import find_key, find_or_make_key
 from consensus.store.state import State

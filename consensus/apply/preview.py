@@ -35,10 +35,10 @@ from consensus.model.pipeline_run import Commit
 from consensus.model.preview import ENDED_PREVIEW_TTL_S, PREVIEW_LABEL, Preview, PullRequest, name_preview
 from consensus.model.tenant import Tenant
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries import previews
-from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import NAMED_TABLES, map_namespaces
-from consensus.queries.previews import Step
+from consensus.queries.stacks import previews
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.previews import Step
 from consensus.store.names import make_key
 from consensus.store.tables import list_keys
 

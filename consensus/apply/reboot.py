@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import alert, node, released_conflicts
+from consensus.apply import alert, legacy_conflicts, node
 from consensus.apply.draft import Draft
 from consensus.commands import (
     AdvanceReboot,
@@ -24,10 +24,10 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.operation import Step
 from consensus.model.reboot import RebootRun, RebootStatus, RebootStep
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.claims import CLUSTER
-from consensus.queries.drain import count_available
-from consensus.queries.operations import describe_wait, explain_refusal, list_node_conflicts
-from consensus.queries.reboots import count_complete_copies, find_reboot, find_running_reboot
+from consensus.queries.nodes.drain import count_available
+from consensus.queries.nodes.reboots import count_complete_copies, find_reboot, find_running_reboot
+from consensus.queries.stacks.claims import CLUSTER
+from consensus.queries.stacks.operations import describe_wait, explain_refusal, list_node_conflicts
 
 _ALERT_ID = AlertKind.REBOOT_FAILED.id_of()
 _BY_USER = "a user has cancelled it"
@@ -41,7 +41,7 @@ def begin(draft: Draft, command: BeginReboot) -> AnyOutcome:
         if node_id not in draft.state.nodes:
             return not_found("node", node_id)
     reason = explain_refusal(draft.state, Step.CLUSTER_MAINTENANCE, CLUSTER)
-    if reason := reason or released_conflicts.explain_rebooting(draft.state):
+    if reason := reason or legacy_conflicts.explain_rebooting(draft.state):
         return conflict(reason)
     forget(draft)
     run = RebootRun(

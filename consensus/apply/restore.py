@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import copy_record, pipeline_run, released_conflicts
+from consensus.apply import copy_record, legacy_conflicts, pipeline_run
 from consensus.apply import run as runs
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import skip_one_shots
@@ -31,13 +31,13 @@ from consensus.model.recovery_point import make_point_id
 from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, VolumeRestore
 from consensus.model.run import JobRunStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries import restores
-from consensus.queries.adoptions import explain_adopting
-from consensus.queries.claims import Scope, list_claims, make_restore_scope
-from consensus.queries.endings import list_indirect_dependencies
-from consensus.queries.operations import describe_wait, explain_refusal, find_restore_conflict
-from consensus.queries.stack_deploys import find_row
-from consensus.queries.stack_history import choose_position
+from consensus.queries.apps.dependencies import list_indirect_dependencies
+from consensus.queries.backups import restores
+from consensus.queries.stacks.adoptions import explain_adopting
+from consensus.queries.stacks.claims import Scope, list_claims, make_restore_scope
+from consensus.queries.stacks.operations import describe_wait, explain_refusal, find_restore_conflict
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_history import choose_position
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_namespace, list_keys
@@ -97,12 +97,12 @@ def explain_blocker(state: State, row: Restore) -> str:
             continue
         if volume.type != "local" or volume.snapshot:
             return f"volume {each.name!r} is no longer a writable local volume: delete it first"
-        if loading := released_conflicts.explain_loading(state, volume):
+        if loading := legacy_conflicts.explain_loading(state, volume):
             return f"{loading}: wait for its end"
     for other in (each for each in restores.list_open_restores(state) if each.stack != row.stack) if row.paths else ():
         if shared := [own.path for own in row.paths for each in other.paths if overlaps(own.path, each.path)]:
             return f"host path {shared[0]} is being restored for stack {other.stack!r}: wait for its end"
-    upgrades = (released_conflicts.explain_upgrading(state, app) for app in list_keys(state, "databases", row.stack))
+    upgrades = (legacy_conflicts.explain_upgrading(state, app) for app in list_keys(state, "databases", row.stack))
     return next(filter(None, upgrades), "")
 
 

@@ -36,9 +36,9 @@ from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_contents import StackContents
 from consensus.model.volume import ServerAccess
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries import restores
-from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
-from consensus.queries.stack_deploys import find_row
+from consensus.queries.backups import restores
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 

@@ -13,7 +13,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_pin import digests_by_image
 from consensus.model.image_update import RolledBackImages
-from consensus.queries.image_updates import list_rolled_back
+from consensus.queries.apps.image_updates import list_rolled_back
 
 MAX_KEPT_DIGESTS = 20
 

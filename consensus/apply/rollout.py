@@ -35,13 +35,13 @@ from consensus.model.event import EventType
 from consensus.model.image import image_fields
 from consensus.model.run import JobRunStatus
 from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary, RollingUpdate, Simple, Strategy
-from consensus.queries.awaited_ports import moves_route
-from consensus.queries.endings import is_one_shot
-from consensus.queries.followed_apps import record_followed
-from consensus.queries.migrations import keeps_result, needs_request
-from consensus.queries.operations import find_rollout_conflict
-from consensus.queries.singletons import is_singleton
-from consensus.queries.stack_state import has_succeeded
+from consensus.queries.apps.awaited_ports import moves_route
+from consensus.queries.apps.dependencies import is_one_shot
+from consensus.queries.apps.followed_apps import record_followed
+from consensus.queries.apps.singletons import is_singleton
+from consensus.queries.stacks.migrations import keeps_result, needs_request
+from consensus.queries.stacks.operations import find_rollout_conflict
+from consensus.queries.stacks.stack_state import has_succeeded
 from consensus.store.anonymous_volumes import list_inherited_mounts
 from consensus.store.state import State
 

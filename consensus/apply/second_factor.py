@@ -18,7 +18,7 @@ from consensus.commands import (
 )
 from consensus.model.second_factor import Proof, SecondFactor, compute_wait_s
 from consensus.outcomes import AnyOutcome, Done, Refusal, RefusalCode, conflict, not_found
-from consensus.queries.second_factors import find_second_factor
+from consensus.queries.security.two_factor import find_second_factor
 
 LOCKED = Refusal(code=RefusalCode.DENIED, message="there were too many wrong codes")
 USED = Refusal(code=RefusalCode.DENIED, message="code: this one was used already; expected the next one")

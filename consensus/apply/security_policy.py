@@ -9,7 +9,7 @@ from consensus.model.security_policy import DEFAULT
 from consensus.model.strategy import Strategy
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Refusal, conflict
-from consensus.queries import image_policy
+from consensus.queries.apps import image_policy
 
 
 def update(draft: Draft, command: UpdateSecurityPolicy) -> AnyOutcome:

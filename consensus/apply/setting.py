@@ -9,7 +9,7 @@ from consensus.log.features import CERTIFICATE_DIRECTORIES
 from consensus.model.domain_settings import API_DOMAIN, DomainSettings
 from consensus.model.setting import Setting, SettingDefinition, Value, kinds, section_of
 from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
-from consensus.queries.domains import list_domain_specs
+from consensus.queries.network.domains import list_domain_specs
 
 
 def set_setting(draft: Draft, command: SetSetting) -> AnyOutcome:

@@ -6,8 +6,8 @@ from consensus.apply.draft import Draft
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.outcomes import AnyOutcome, Done
-from consensus.queries.stack_deploys import find_open_deploy
-from consensus.queries.stack_drift import list_members
+from consensus.queries.stacks.stack_deploys import find_open_deploy
+from consensus.queries.stacks.stack_drift import list_members
 
 
 def set_checkpoint(draft: Draft, command: SetStackCheckpoint) -> AnyOutcome:

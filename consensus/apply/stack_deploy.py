@@ -15,7 +15,7 @@ from consensus.apply import (
     adopted_volumes,
     deploy_point,
     deployment,
-    released_conflicts,
+    legacy_conflicts,
     stack_rendering,
     stack_state,
     superseded_migrations,
@@ -44,13 +44,13 @@ from consensus.model.stack_deploy import (
 )
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries.adoptions import explain_adopting, is_abandoned
-from consensus.queries.deploy_points import find_point_holder, is_continuation, list_undone_deploys
-from consensus.queries.endings import is_stopped
-from consensus.queries.migrations import list_running_migrations
-from consensus.queries.operations import describe_wait, explain_refusal, find_conflict
-from consensus.queries.restores import find_open_restore, starts_from_restore
-from consensus.queries.stack_deploys import (
+from consensus.queries.apps.dependencies import is_stopped
+from consensus.queries.backups.deploy_points import find_point_holder, is_continuation, list_undone_deploys
+from consensus.queries.backups.restores import find_open_restore, starts_from_restore
+from consensus.queries.stacks.adoptions import explain_adopting, is_abandoned
+from consensus.queries.stacks.migrations import list_running_migrations
+from consensus.queries.stacks.operations import describe_wait, explain_refusal, find_conflict
+from consensus.queries.stacks.stack_deploys import (
     find_newest_deploy,
     find_open_deploy,
     find_row,
@@ -58,7 +58,7 @@ from consensus.queries.stack_deploys import (
     is_down,
     list_deploys,
 )
-from consensus.queries.stack_state import find_current_deploy, returns_to_stop
+from consensus.queries.stacks.stack_state import find_current_deploy, returns_to_stop
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
@@ -71,7 +71,7 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
         return conflict(f"another deploy of stack {row.stack!r} has changed it meanwhile")
     step = Step.SETTINGS_CHANGE if row.source.settings and draft.state.feature_level >= STACK_INTENT else Step.DEPLOY
     reason = explain_refusal(draft.state, step, row.stack) or explain_adopting(draft.state, row.stack)
-    if reason := released_conflicts.explain_restoring(draft.state, row.stack) or reason:
+    if reason := legacy_conflicts.explain_restoring(draft.state, row.stack) or reason:
         return conflict(reason)
     is_queued = row.status is StackDeployStatus.QUEUED
     if not is_queued and row.mode != "staged" and (refusal := _protect_migration(draft, row.stack, row.changes)):

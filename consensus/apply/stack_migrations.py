@@ -24,9 +24,9 @@ from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
-from consensus.queries.endings import get_next_revision, has_ended
-from consensus.queries.lost_replicas import is_on_lost_node
-from consensus.queries.stack_deploys import find_row, list_deploys, list_replicas
+from consensus.queries.apps.dependencies import get_next_revision, has_ended
+from consensus.queries.apps.lost_replicas import is_on_lost_node
+from consensus.queries.stacks.stack_deploys import find_row, list_deploys, list_replicas
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -20,11 +20,11 @@ from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
-from consensus.queries.endings import get_next_revision, is_stopped, list_awaited
-from consensus.queries.stack_deploys import find_open_deploy, find_row, find_settings_version, list_deploys
-from consensus.queries.stack_rendering import find_rendering
-from consensus.queries.stack_state import has_succeeded
+from consensus.queries.apps import data_uses
+from consensus.queries.apps.dependencies import get_next_revision, is_stopped, list_awaited
+from consensus.queries.stacks.stack_deploys import find_open_deploy, find_row, find_settings_version, list_deploys
+from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.stacks.stack_state import has_succeeded
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
 

@@ -16,7 +16,7 @@ from consensus.commands import SetStackRendering
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.stack_rendering import RenderedUpdate, Rendering, Unapplied
 from consensus.outcomes import AnyOutcome, Done
-from consensus.queries.stack_deploys import find_row, find_settings_version
+from consensus.queries.stacks.stack_deploys import find_row, find_settings_version
 from consensus.store.state import State
 
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.apply import released_conflicts
+from consensus.apply import legacy_conflicts
 from consensus.apply.rollout import is_only_monitoring, target_spec
 from consensus.log.features import STORED_SOURCES
 from consensus.model.app import App
@@ -16,9 +16,9 @@ from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.operation import Activity, Step
 from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
 from consensus.model.strategy import ABTesting
-from consensus.queries.migrations import find_lost_node, list_running_migrations
-from consensus.queries.operations import list_conflicts
-from consensus.queries.stack_deploys import find_checkpoint, find_row, list_deploys, list_replicas
+from consensus.queries.stacks.migrations import find_lost_node, list_running_migrations
+from consensus.queries.stacks.operations import list_conflicts
+from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row, list_deploys, list_replicas
 from consensus.store.state import State
 
 
@@ -124,4 +124,4 @@ def _list_migrations(state: State, stack: str) -> Iterator[str]:
     """
     claims = list_conflicts(state, Step.DEPLOY, stack)
     yield from (each.describe() for each in claims if each.activity is Activity.MIGRATION)
-    yield from released_conflicts.list_migrations(state, stack)
+    yield from legacy_conflicts.list_migrations(state, stack)

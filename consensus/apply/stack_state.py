@@ -19,10 +19,10 @@ from consensus.model.restore import Restore
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import SavedDeploy, StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.model.stack_state import CurrentDeploy, StackState
-from consensus.queries.endings import get_next_revision, has_ended, list_awaited, must_complete
-from consensus.queries.inferred_state import infer_current_deploy
-from consensus.queries.stack_deploys import find_row, is_migration, list_deploys, list_replicas
-from consensus.queries.stack_state import find_current_deploy, has_succeeded
+from consensus.queries.apps.dependencies import get_next_revision, has_ended, list_awaited, must_complete
+from consensus.queries.stacks.inferred_state import infer_current_deploy
+from consensus.queries.stacks.stack_deploys import find_row, is_migration, list_deploys, list_replicas
+from consensus.queries.stacks.stack_state import find_current_deploy, has_succeeded
 from consensus.store.state import State
 
 

@@ -19,10 +19,10 @@ from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
 from consensus.model.stack_state import CurrentDeploy
-from consensus.queries.endings import has_ended
-from consensus.queries.inferred_state import infer_current_deploy
-from consensus.queries.restores import list_restores
-from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys, list_replicas
+from consensus.queries.apps.dependencies import has_ended
+from consensus.queries.backups.restores import list_restores
+from consensus.queries.stacks.inferred_state import infer_current_deploy
+from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys, list_replicas
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -20,8 +20,8 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.stack_deploy import StackDeploy
 from consensus.outcomes import Refusal
-from consensus.queries.endings import has_ended
-from consensus.queries.stack_deploys import find_checkpoint, find_row, list_replicas
+from consensus.queries.apps.dependencies import has_ended
+from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row, list_replicas
 
 
 def cancel_dropped(draft: Draft, previous: StackDeploy, row: StackDeploy) -> list[str]:

@@ -22,16 +22,16 @@ from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.devices import map_device_holders
-from consensus.queries.endings import has_ended, keeps_old_revision
-from consensus.queries.expected_ports import collect_declared_ports
-from consensus.queries.lost_replicas import is_on_lost_node, is_stranded
-from consensus.queries.operations import find_task_conflict
-from consensus.queries.restores import is_task_held
-from consensus.queries.stack_state import is_withheld
-from consensus.queries.volume_groups import may_mount_on
-from consensus.queries.volume_moves import find_resuming_node
-from consensus.queries.writers import is_of_app, waits_for_node
+from consensus.queries.apps.dependencies import has_ended, keeps_old_revision
+from consensus.queries.apps.devices import map_device_holders
+from consensus.queries.apps.expected_ports import collect_declared_ports
+from consensus.queries.apps.lost_replicas import is_on_lost_node, is_stranded
+from consensus.queries.backups.restores import is_task_held
+from consensus.queries.stacks.operations import find_task_conflict
+from consensus.queries.stacks.stack_state import is_withheld
+from consensus.queries.volumes.volume_groups import may_mount_on
+from consensus.queries.volumes.volume_moves import find_resuming_node
+from consensus.queries.volumes.writers import is_of_app, waits_for_node
 
 
 def create_task(draft: Draft, app: App, slot: int, revision: int = 0) -> Task:

@@ -36,8 +36,8 @@ from consensus.model.tenant import Quotas, Tenant, describe_exceeded_quotas
 from consensus.model.user import User
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.mirror_quota import count_tenant_use
 from consensus.queries.namespaces import NAMED_TABLES
+from consensus.queries.volumes.mirror_quota import count_tenant_use
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from consensus.store.tenancy import use_of_tenant

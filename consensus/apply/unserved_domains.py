@@ -7,8 +7,8 @@ from consensus.apply.draft import Draft
 from consensus.log.features import STACK_INTENT
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.stack_settings import SETTINGS_SECRET
-from consensus.queries.stack_deploys import find_open_deploy, find_row
-from consensus.queries.unserved_domains import explain_unserved_domain, list_unserved_domains
+from consensus.queries.network.unserved_domains import explain_unserved_domain, list_unserved_domains
+from consensus.queries.stacks.stack_deploys import find_open_deploy, find_row
 from consensus.store.tables import find_namespace
 
 

@@ -20,10 +20,10 @@ from consensus.model.update_snapshot import UpdateSnapshot, UpdateSnapshots
 from consensus.model.volume import BEFORE_UPDATE, Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, conflict
-from consensus.queries.copy_records import find_live_copy, is_lost_or_removed, is_member, list_live_copies
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.update_snapshots import get_snapshot_limit, is_in_use, list_update_snapshots
-from consensus.queries.volume_groups import is_in_pool
+from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed, is_member, list_live_copies
+from consensus.queries.volumes.update_snapshots import get_snapshot_limit, is_in_use, list_update_snapshots
+from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.store.names import make_key
 from consensus.store.state import State
 

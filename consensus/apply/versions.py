@@ -14,8 +14,8 @@ from consensus.model.secret import SecretAccess
 from consensus.model.task import Task
 from consensus.model.versions import KEPT_VERSIONS, Versioned, find_object_key, version_id
 from consensus.outcomes import Refusal, conflict, invalid
-from consensus.queries import data_uses
-from consensus.queries.authors import find_author_permissions, get_version
+from consensus.queries.apps import data_uses
+from consensus.queries.security.authors import find_author_permissions, get_version
 from consensus.store.tables import TABLE_OF
 
 V = TypeVar("V", bound=Versioned)

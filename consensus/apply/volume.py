@@ -14,11 +14,11 @@ from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.claims import Scope
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.operations import explain_refusal
-from consensus.queries.replica_volumes import OWNER, explain_taken_volume
-from consensus.queries.volume_groups import make_default_policy
+from consensus.queries.stacks.claims import Scope
+from consensus.queries.stacks.operations import explain_refusal
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.replica_volumes import OWNER, explain_taken_volume
+from consensus.queries.volumes.volume_groups import make_default_policy
 
 
 def ensure_volumes(draft: Draft, spec: WorkloadSpec) -> None:

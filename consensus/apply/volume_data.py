@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from consensus.apply import copy_record, released_conflicts, volume_group
+from consensus.apply import copy_record, legacy_conflicts, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import forget, retire
 from consensus.apply.volume import bind_first, ensure_volumes, used_by
@@ -21,7 +21,12 @@ from consensus.model.namespace import format_for_command, short
 from consensus.model.operation import Step
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.copy_records import (
+from consensus.queries.apps.lost_replicas import list_superseded
+from consensus.queries.backups.undo import can_undo, describe_partial
+from consensus.queries.namespaces import map_namespaces
+from consensus.queries.nodes.resumption import explain_no_restart
+from consensus.queries.stacks.operations import find_switch_conflict
+from consensus.queries.volumes.copy_records import (
     find_live_copy,
     is_lost_or_removed,
     is_member,
@@ -29,13 +34,8 @@ from consensus.queries.copy_records import (
     list_blocking_users,
     list_live_copies,
 )
-from consensus.queries.lost_replicas import list_superseded
-from consensus.queries.namespaces import map_namespaces
-from consensus.queries.operations import find_switch_conflict
-from consensus.queries.replica_volumes import make_owner_labels
-from consensus.queries.resumption import explain_no_restart
-from consensus.queries.undo import can_undo, describe_partial
-from consensus.queries.volume_groups import find_companions, list_with_data
+from consensus.queries.volumes.replica_volumes import make_owner_labels
+from consensus.queries.volumes.volume_groups import find_companions, list_with_data
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 
@@ -111,7 +111,7 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
         return conflict(f"kept copy {command.copy_id} is gone, or has no earlier data of volume {short(volume.name)!r}")
     if copy.is_partial:
         return conflict(describe_partial(copy))
-    if loading := released_conflicts.explain_loading(state, volume):
+    if loading := legacy_conflicts.explain_loading(state, volume):
         return conflict(f"{loading}: wait for its end")
     if problem := explain_no_restart(state, volume.name, copy.node_id):
         return conflict(problem)
@@ -155,7 +155,7 @@ def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, orde
     state, volume = draft.state, draft.state.volumes[name]
     if is_lost_or_removed(state, node_id) or copy_id(engine_name) in state.discarded_copies:
         return conflict(f"node {node_id}, which has the new data of volume {short(name)!r}, is away or has deleted it")
-    if loading := released_conflicts.explain_loading(state, volume):
+    if loading := legacy_conflicts.explain_loading(state, volume):
         return conflict(f"{loading}: wait for its end")
     if problem := explain_no_restart(state, name, node_id):
         return conflict(problem)

@@ -45,9 +45,9 @@ from consensus.model.volume_group import (
     mirror_id,
 )
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.copy_records import is_lost_or_removed, is_member
-from consensus.queries.undo import can_undo
-from consensus.queries.volume_groups import (
+from consensus.queries.backups.undo import can_undo
+from consensus.queries.volumes.copy_records import is_lost_or_removed, is_member
+from consensus.queries.volumes.volume_groups import (
     find_companions,
     find_group,
     has_lost_writer,

@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import copy_record, released_conflicts, task
+from consensus.apply import copy_record, legacy_conflicts, task
 from consensus.apply.draft import Draft
 from consensus.apply.volume_group import make_group, put_group, require_group
 from consensus.commands import (
@@ -32,11 +32,11 @@ from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.copy_records import find_live_copy, is_lost_or_removed, is_member, list_live_copies
-from consensus.queries.databases import list_confirmed_databases
-from consensus.queries.durable_responses import explain_missing_writes, list_confirming
-from consensus.queries.operations import describe_wait, find_move_conflict
-from consensus.queries.volume_groups import (
+from consensus.queries.stacks.operations import describe_wait, find_move_conflict
+from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed, is_member, list_live_copies
+from consensus.queries.volumes.databases import list_confirmed_databases
+from consensus.queries.volumes.durable_responses import explain_missing_writes, list_confirming
+from consensus.queries.volumes.volume_groups import (
     can_have_pool,
     describe_initializing,
     explain_per_node_data,
@@ -157,7 +157,7 @@ def stop_for_handover(draft: Draft, command: StopForHandover) -> AnyOutcome:
     if (initializing := find_initializing_user(draft.state, group)) is not None:
         return conflict(f"{describe_initializing(initializing)}, so the move waits for it")
     for name in group.volumes:
-        if loading := released_conflicts.explain_loading(draft.state, draft.state.volumes[name]):
+        if loading := legacy_conflicts.explain_loading(draft.state, draft.state.volumes[name]):
             return conflict(f"{loading}, so the move waits for its end")
     if (claim := find_move_conflict(draft.state, group)) is not None:
         return conflict(f"the move is {describe_wait(claim)}")

@@ -20,6 +20,6 @@ class EndPreview(Command, frozen=True):
 
 
 class AdvancePreview(Command, frozen=True):
-    """Perform a preview's next due step, if any (see `consensus.queries.previews`). Proposed by the leader."""
+    """Perform a preview's next due step, if any (see `consensus.queries.stacks.previews`). Proposed by the leader."""
 
     id: str

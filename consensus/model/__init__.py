@@ -13,7 +13,7 @@ task.py              tasks: replicas of apps and attempts of runs; wait.py: why 
 findings.py          what a node has found in a container, such as a closed port or a crash loop
 missing_database.py  recognises an app that lacks its database's URL, or demands TLS from it
 remedies.py          the next step for a container that fails
-older_messages.py    recovers state from the messages of older nodes
+legacy_messages.py   recovers state from the messages of older nodes
 deployment.py        deployments; strategy.py: how they proceed; hook.py: commands that they run
 autoscale.py         autoscaling by CPU usage
 dependency.py        the order in which apps start
@@ -25,12 +25,12 @@ priority.py          priority classes
 catalog_source.py    template collections for the catalog
 move.py              moves of running replicas
 image_settings.py    image garbage collection settings; observability_settings.py: metrics export settings
-part_alerts.py       alerts about failing parts of daemons
+component_alerts.py  alerts about failing parts of daemons
 image.py             names and digests of images; image_pin.py: those in specs; architecture.py: CPU architectures
 image_update.py      automatic image update settings, and the last check of the tags
 cluster_image.py     images stored in the cluster
 container.py         checks of the texts in a container's spec
-pattern_words.py     readable descriptions of field patterns, in place of regular expressions
+pattern_errors.py    readable descriptions of field patterns, in place of regular expressions
 expansion.py         limits on what a user's document may grow to while it is read
 quantity.py          sizes and durations as users write them; urls.py: checks of URLs and servers
 service.py           services; published_port.py: ports that nodes open for clients
@@ -74,10 +74,10 @@ backup_selection.py  the host paths and the patterns in the backup settings of a
 backup_policy.py     the cluster's backup policy, and the backups of each stack
 volume_group.py      volumes with copies on other nodes; volume_settings.py: the cluster's defaults for them
 database.py          database apps, whose commits are replicated synchronously
-server_options.py    the settings on the command line of a PostgreSQL server
+postgres_options.py  the settings on the command line of a PostgreSQL server
 update_snapshot.py   the snapshots of volumes before updates of their apps
 anonymous_volume.py  the volumes of replicas at paths for which their spec names none
-data_transfer.py  moves a replica's own files into the new volumes that an update mounts over them
+data_transfer.py     moves a replica's own files into the new volumes that an update mounts over them
 misplaced_data.py    data directories that a secret reference has moved out of their volumes
 data_paths.py        where the images of database servers write their data
 node.py              nodes

@@ -8,8 +8,8 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from consensus.model.cloud_provider import Place, Word
+from consensus.model.legacy_messages import read_machine_failure, read_machine_stage
 from consensus.model.namespace import Name
-from consensus.model.older_messages import read_machine_failure, read_machine_stage
 
 MACHINE_LABEL = "hivemind.machine"
 POOL_LABEL = "hivemind.pool"

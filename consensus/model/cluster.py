@@ -64,7 +64,7 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
         feature_level: the level that all nodes support (consensus/log/features.py).
         earlier_ids: the clusters from whose backups this one was restored. Machines may still have their volumes.
         unguarded: the apps and jobs that an older version may have run without network isolation, and that may continue
-            that way (consensus/queries/isolation_needs.py). Maps each name to its creation time.
+            that way (consensus/queries/network/isolation_needs.py). Maps each name to its creation time.
         rehearsal: whether the cluster was restored only as a test. The original still runs, so this one must not change
             anything outside itself.
     """

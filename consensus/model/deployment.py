@@ -76,7 +76,7 @@ class HookRun(Struct, frozen=True):
 class FailedReplica(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A new replica that made a deployment fail, with a few of the last lines of its log.
 
-    Its container is removed, but its node keeps more of the log for a while (runtime/logs/kept_logs.py).
+    Its container is removed, but its node keeps more of the log for a while (runtime/logs/retained_logs.py).
     """
 
     container_id: str

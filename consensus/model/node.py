@@ -122,7 +122,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         boot_id: identifies the current run of the daemon, so that the leader can distinguish a restart from a pause.
         drained_tasks: the number of tasks when the drain began.
         interrupted: maps each app that an operation was changing when maintenance began to its deployment id, or "".
-            Replicas of these apps may still start on this node; see `consensus.queries.resumption`.
+            Replicas of these apps may still start on this node; see `consensus.queries.nodes.resumption`.
         subnet: the node's IPv4 subnet of the overlay network. `subnet6` is the IPv6 subnet.
         overlay: the status of the overlay network on this node; None until the current run of the daemon has reported
             it.

@@ -1,6 +1,6 @@
 """Types for detecting conflicts between long-running operations, such as backups, deploys and restores.
 
-`Activity` and `Step` index the conflict table in `consensus.queries.operations`. `Operation` records a running
+`Activity` and `Step` index the conflict table in `consensus.queries.stacks.operations`. `Operation` records a running
 operation that has no stored record of its own.
 """
 

@@ -18,7 +18,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.image import pinned
 from consensus.model.job import JobSpec
-from consensus.model.pattern_words import reword_pattern
+from consensus.model.pattern_errors import reword_pattern
 from consensus.model.side_container import SideContainer
 from consensus.model.spec_merge import MOUNT_FIELDS, SIDE_FIELDS, Path, is_keyed_list, split_value
 

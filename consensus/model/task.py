@@ -13,8 +13,8 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from consensus.model.findings import ABOUT_PORTS, FindingKind, Findings, TaskFinding
+from consensus.model.legacy_messages import read_findings, read_wait
 from consensus.model.namespace import short
-from consensus.model.older_messages import read_findings, read_wait
 from consensus.model.wait import Wait
 
 NETWORK_HOLDER = "_network"
@@ -95,9 +95,9 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         excused_restarts: the `restart_count` that followed the last clean exit, meaning exit code 0 after a steady run.
             Restarts up to this count are not failures. 0 below feature level 6.
         listens: whether the replica has listened on a port that other containers can reach. None if this was not
-            checked (consensus/queries/singletons.py).
+            checked (consensus/queries/apps/singletons.py).
         ports: the first few TCP ports on which other containers can reach the replica. None if they were not checked
-            (consensus/queries/expected_ports.py).
+            (consensus/queries/apps/expected_ports.py).
     """
 
     state: TaskState = TaskState.PENDING

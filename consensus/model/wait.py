@@ -1,7 +1,7 @@
 """The reasons why a task cannot start yet, even though a suitable node exists.
 
 Code branches on these types, and `sentence` formats them for users. The types are stored from feature level 3 on. Older
-versions stored only the text, from which older_messages.py recovers the type.
+versions stored only the text, from which legacy_messages.py recovers the type.
 """
 
 from __future__ import annotations

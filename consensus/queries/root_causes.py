@@ -17,9 +17,9 @@ from consensus.model.deployment import DeploymentStatus, FailedReplica
 from consensus.model.namespace import short
 from consensus.model.pipeline_run import CLONE, DEPLOY, IMAGE, PipelineRun, PipelineRunStatus
 from consensus.model.stack_deploy import DeployFailure, ObjectChange, StackDeploy, StackDeployStatus
-from consensus.queries.git_stacks import find_last_result, find_stack_pipeline, list_newest_runs
-from consensus.queries.stack_deploys import find_row
-from consensus.queries.stack_history import Entry, list_entries
+from consensus.queries.stacks.git_stacks import find_last_result, find_stack_pipeline, list_newest_runs
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_history import Entry, list_entries
 from consensus.store.state import State
 
 Stage = Literal[

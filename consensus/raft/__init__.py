@@ -9,7 +9,7 @@ Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMach
 
 - `node`: `RaftNode`, which runs the core and offers proposals, read barriers and membership changes.
 - `view`, `state_transfer`: base classes of `RaftNode`, for read-only status and for state export and import.
-- `pump`: runs a tick (one pass of the core's event processing) when a timer is due or input has arrived.
+- `tick_loop`: runs a tick (one pass of the core's event processing) when a timer is due or input has arrived.
 - `proposal`, `waiting`: the outcome of a proposal, and waiting for the results of ticks without polling.
 - `links`: the Protocols that a caller implements. `config`, `errors`, `metrics`: settings, exceptions and counters.
 

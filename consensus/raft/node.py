@@ -12,6 +12,8 @@ import msgspec
 import structlog
 import trio
 
+from consensus.raft.tick_loop import TickLoop
+
 from .commit_mark import CommitMark
 from .config import RaftConfig
 from .core import Core
@@ -28,7 +30,6 @@ from .errors import (
 from .library_types import Node
 from .links import RaftLinks, StateMachine
 from .proposal import Proposal
-from .pump import TickLoop
 from .record import REGULAR
 from .state_transfer import StateTransfer
 from .storage import Storage, create_storage, has_identity, open_storage

@@ -32,7 +32,7 @@ from consensus.model.join_token import JoinToken
 from consensus.model.node import RemovedNode
 from consensus.model.operation import Operation
 from consensus.model.user import User
-from consensus.queries.isolation_needs import find_unguarded
+from consensus.queries.network.isolation_needs import find_unguarded
 from consensus.replica.events import History
 from consensus.replica.fingerprint import Fingerprint, sum_rows
 from consensus.replica.snapshot import KEYED_TABLES, StateSnapshot

@@ -23,7 +23,7 @@ from consensus.replica import snapshot
 from consensus.replica.events import EventLog
 from consensus.replica.failed_entry import FailedEntry, describe_failure
 from consensus.replica.fingerprint import Fingerprint, update_row_sum
-from consensus.replica.unanswered import PendingResponses
+from consensus.replica.pending_responses import PendingResponses
 from consensus.replica.watch import Watch
 from consensus.steps import Steps, run_steps
 from consensus.store.state import State, free_in_chunks

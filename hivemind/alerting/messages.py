@@ -13,7 +13,7 @@ from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import EmailTarget, NtfyTarget, TelegramTarget
 from consensus.model.alert_titles import make_title
 from hivemind.alerting.notice import Notice
-from hivemind.watching.diagnosis import describe_alert
+from hivemind.progress.diagnosis import describe_alert
 
 MAX_LINES = 20
 MAX_LINE_LENGTH = 500

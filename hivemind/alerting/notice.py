@@ -9,7 +9,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import parse_deadline
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import AlertReceiver
-from consensus.queries.owners import explain_stop, name_subject
+from consensus.queries.security.owners import explain_stop, name_subject
 from consensus.store.state import State
 from consensus.store.tables import find_resource_namespace
 

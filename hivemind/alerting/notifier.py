@@ -16,8 +16,8 @@ from consensus.commands import RecordSentAlerts
 from consensus.encoding.digest import digest_row
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.model.quantity import duration_s
-from consensus.queries.owners import explain_stop
-from consensus.replica.attempts import retry_until_committed
+from consensus.queries.security.owners import explain_stop
+from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.alerting.notice import Notice, build_notice, next_end_of_silence_s
@@ -26,7 +26,7 @@ from hivemind.exports.delivery import TargetAway, TargetRefuses
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
-from runtime.supervision.containment import explain
+from runtime.supervision.error_boundary import explain
 from runtime.supervision.problems import end_problem, record_problem
 from runtime.supervision.workers import Workers
 

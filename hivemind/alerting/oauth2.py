@@ -9,9 +9,9 @@ import msgspec
 from msgspec import Struct
 
 from consensus.model.alert_receiver import OAuth2Client
-from hivemind.exports.answers import explain_response, shorten
 from hivemind.exports.delivery import TargetAway
 from hivemind.exports.http_target import fetch_response
+from hivemind.exports.responses import explain_response, shorten
 
 
 class _TokenResponse(Struct, frozen=True):

@@ -17,9 +17,9 @@ from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import AlertReceiver, EmailTarget, is_url
 from hivemind.alerting import mail, messages, oauth2
 from hivemind.alerting.notice import Notice
-from hivemind.exports.answers import check_response
 from hivemind.exports.delivery import TargetAway, TargetRefuses
 from hivemind.exports.http_target import authorization, fetch_response
+from hivemind.exports.responses import check_response
 from runtime.request_errors import describe_error
 from runtime.user_urls import UserUrls
 

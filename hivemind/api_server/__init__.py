@@ -2,7 +2,7 @@
 
 server.py          listens for API connections, with or without TLS
 tls.py             reloads the server's certificates at run time; certificate.py: issues the node's own certificate
-upkeep.py          leadership transfer and backups of the cluster state
+maintenance.py     leadership transfer and backups of the cluster state
 planning.py        dry runs that show where a deploy would place its replicas
 installer.py       serves the install script and the Hivemind archive to new machines
 image_comparer.py  checks whether two digests resolve to the same image for an architecture

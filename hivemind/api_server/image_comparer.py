@@ -20,7 +20,7 @@ from runtime.engine.errors import EngineError
 from runtime.engine.registry_access import open_registry
 from runtime.engine.registry_client import Manifest, RegistryClient, RegistryError
 from runtime.engine.registry_login import RegistryLogins
-from runtime.registry.reading import BlobUnavailable
+from runtime.registry.blob_readers import BlobUnavailable
 
 log = structlog.get_logger()
 

@@ -16,8 +16,8 @@ from runtime.engine.image_facts import ImageFacts, fetch_facts, read_configurati
 from runtime.engine.registry_access import open_registry
 from runtime.engine.registry_client import RegistryError
 from runtime.engine.registry_login import RegistryLogins
+from runtime.registry.blob_readers import BlobUnavailable
 from runtime.registry.content import Content
-from runtime.registry.reading import BlobUnavailable
 
 log = structlog.get_logger()
 

@@ -15,7 +15,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.outcomes import Refusal
 from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.orchestrator_deps import node_metrics_of
-from hivemind.orchestrator.dry_run import dry_run
+from hivemind.orchestrator.placing.dry_run import dry_run
 from hivemind.orchestrator.scheduler.place import ExplainedPlacement
 from membership import Membership
 

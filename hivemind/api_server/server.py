@@ -15,8 +15,8 @@ from hivemind.api_server.tls import ApiCertificates
 from hivemind.config import DaemonConfig
 from runtime.addresses.listeners import AddressChanges
 from runtime.network.tcp_port import listen_tcp
-from runtime.registry.door import RegistryListener
-from runtime.supervision.containment import report_error
+from runtime.registry.listener import RegistryListener
+from runtime.supervision.error_boundary import report_error
 from runtime.supervision.restarts import StartSignal
 from runtime.supervision.supervisor import Component
 

@@ -19,13 +19,13 @@ from consensus.commands import RecordBackupCheck, RecordPointPresence
 from consensus.log.features import RECORDED_CHECKS
 from consensus.model.backup_policy import CheckReport, StackBackup
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.queries.stack_backups import apply_presence, find_expected, get_stack_backup
-from consensus.replica.attempts import retry_until_committed
+from consensus.queries.backups.stack_backups import apply_presence, find_expected, get_stack_backup
+from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backups.checks import REQUEST_WAIT_S, CheckProgress, add_expected, list_manifests, summarize
 from runtime.backups.repository.repository import Repository
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 from runtime.volumes.backups.retries import StoreUnavailable, fail_fast
 from runtime.volumes.backups.store import StoreError
 

@@ -15,16 +15,16 @@ from consensus import clock
 from consensus.commands import BeginStackBackup, EndStackBackup, ForgetStackBackup, RecordBackupCheck
 from consensus.log.features import RECORDED_CHECKS
 from consensus.model.backup_policy import CheckReport, PointReport, PointRun
-from consensus.queries import stack_backups
-from consensus.queries.host_path_backups import plan_host_paths
-from consensus.queries.stack_backups import get_stack_backup
-from consensus.replica.attempts import retry_until_committed, try_command
+from consensus.queries.backups import stack_backups
+from consensus.queries.backups.host_path_backups import plan_host_paths
+from consensus.queries.backups.stack_backups import get_stack_backup
+from consensus.replica.background_proposals import retry_until_committed, try_command
 from consensus.replica.proposer import Proposer
 from hivemind.backups.run import RunDeps, StackBackupRun
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backups.checks import summarize
-from runtime.supervision.containment import catch_and_report, explain, report_error
+from runtime.supervision.error_boundary import catch_and_report, explain, report_error
 from runtime.volumes.backups.retries import fail_fast
 
 log = structlog.get_logger()

@@ -9,8 +9,8 @@ from consensus.model.image_pin import images_of
 from consensus.model.node import Node, NodeStatus
 from consensus.model.recovery_point import SavedImage
 from consensus.model.stack_contents import StackContents
-from consensus.queries.backup_images import list_external_images, name_gap
-from consensus.queries.stack_backups import list_workloads
+from consensus.queries.backups.backup_images import list_external_images, name_gap
+from consensus.queries.backups.stack_backups import list_workloads
 from consensus.store.state import State
 from runtime.backups.engine_images import STORE_IMAGE, StoreRequest
 from runtime.backups.repository.image_blobs import BlobFolder

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from api.formats.catalog.servers import Server, find_server, is_below
-from api.formats.compose.databases import list_start_words
+from api.formats.compose.extensions.databases import list_start_words
+from api.stacks.catalog.servers import Server, find_server, is_below
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import Dump
 from consensus.model.namespace import short

@@ -20,8 +20,8 @@ from consensus.model.image_pin import images_of
 from consensus.model.namespace import qualified
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.stack_contents import StackContents
-from consensus.queries.backup_images import list_external_images
-from consensus.queries.stack_backups import archives_wal
+from consensus.queries.backups.backup_images import list_external_images
+from consensus.queries.backups.stack_backups import archives_wal
 from consensus.store.state import State
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import ImageBlobs

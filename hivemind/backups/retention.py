@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from consensus.clock_steps import NO_STEPS, Steps
 from consensus.model.quantity import size_text
 from consensus.model.recovery_point import RecoveryPoint, list_expired
-from consensus.queries.deploy_points import list_fallback_points
-from consensus.queries.stack_backups import list_points_in_use
+from consensus.queries.backups.deploy_points import list_fallback_points
+from consensus.queries.backups.stack_backups import list_points_in_use
 from consensus.store.state import State
 
 REPLACED_KEPT_DAYS = 30

@@ -19,14 +19,14 @@ from consensus.model.quantity import duration_s
 from consensus.model.recovery_point import RecoveryPoint, SavedImage, VolumeEntry
 from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_contents import StackContents, encode_contents
-from consensus.queries import stack_backups
-from consensus.queries.architectures import find_architecture
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.host_path_backups import plan_host_paths
-from consensus.queries.restores import may_prune, name_by_digest
-from consensus.queries.stack_deploys import find_newest_deploy
-from consensus.queries.verify_budget import compute_limit_bytes
-from consensus.queries.volume_groups import is_in_pool
+from consensus.queries.backups import stack_backups
+from consensus.queries.backups.host_path_backups import plan_host_paths
+from consensus.queries.backups.restores import may_prune, name_by_digest
+from consensus.queries.backups.verify_budget import compute_limit_bytes
+from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from consensus.queries.volumes.architectures import find_architecture
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import list_keys

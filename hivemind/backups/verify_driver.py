@@ -13,19 +13,19 @@ import trio
 from api.dispatch.call import Services
 from consensus.commands import BeginRestoreTest, DeleteTestClone, EndRestoreTest
 from consensus.model.clone import Clone, RestoreTestResult
-from consensus.queries.clones import compute_test_due_s, has_ended, is_occupied
-from consensus.queries.previews import has_objects
-from consensus.queries.restores import find_open_restore, list_open_restores
-from consensus.queries.stack_backups import get_stack_backup
-from consensus.queries.verify_budget import compute_limit_bytes
-from consensus.replica.attempts import retry_until_committed, try_command
+from consensus.queries.backups.clones import compute_test_due_s, has_ended, is_occupied
+from consensus.queries.backups.restores import find_open_restore, list_open_restores
+from consensus.queries.backups.stack_backups import get_stack_backup
+from consensus.queries.backups.verify_budget import compute_limit_bytes
+from consensus.queries.stacks.previews import has_objects
+from consensus.replica.background_proposals import retry_until_committed, try_command
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
 from hivemind.backups.read_back import CheckState, IsInRegistry
 from hivemind.backups.verify_run import RestoreTestRun
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
-from runtime.supervision.containment import catch_and_report, explain, report_error
+from runtime.supervision.error_boundary import catch_and_report, explain, report_error
 
 _SWEEP_S = 60.0
 _POLL_S = 1.0

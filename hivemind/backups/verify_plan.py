@@ -17,9 +17,9 @@ from consensus.model.namespace import qualified
 from consensus.model.quantity import size_text
 from consensus.model.stack_contents import StackContents
 from consensus.store.state import State
-from hivemind.orchestrator.dry_run import place_replicas
+from hivemind.orchestrator.placing.dry_run import place_replicas
 from runtime.node.disks import Disk
-from runtime.node.node_vitals import NodeVitals
+from runtime.node.resource_sample import NodeVitals
 
 MEMORY_RESERVE_BYTES = 128 << 20
 """The minimum available memory. A test is stopped if one of its nodes has less."""

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Services
 from api.http.errors import ApiError, NotFound, Timeout, Unavailable
-from api.restores.calls import make_system_call
+from api.restores.request_identity import make_system_call
 from api.restores.selection import has_same_owner
 from api.restores.submission import LoadedRecoveryPoint, begin_restore, make_restore, read_point
 from consensus.commands import CreateClone, RequestStackBackups
@@ -21,11 +21,11 @@ from consensus.model.namespace import short
 from consensus.model.quantity import size_text
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.model.task import Task, TaskState
-from consensus.queries.copy_records import is_lost_or_removed
-from consensus.queries.restores import find_newest_restore, find_volume_key
-from consensus.queries.stack_backups import get_stack_backup
-from consensus.queries.stack_deploys import find_row
-from consensus.replica.attempts import try_command
+from consensus.queries.backups.restores import find_newest_restore, find_volume_key
+from consensus.queries.backups.stack_backups import get_stack_backup
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.tables import list_keys
 from hivemind.backups.presets import find_dump, is_database
@@ -42,7 +42,7 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.repository import Repository
 from runtime.backups.restore.checks import CHECK_DATABASE, DatabaseCheck
 from runtime.container_access import GatewayError
-from runtime.node.node_vitals import NodeVitals
+from runtime.node.resource_sample import NodeVitals
 from runtime.volumes.backups.retries import StoreUnavailable
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import VolumeError

@@ -2,8 +2,8 @@
 
 store.py      the decrypted certificates, for this node's proxy
 uploads.py    validates and encrypts uploaded certificates; pem.py parses them
-obtaining.py  obtains and renews all other certificates, on the leader; agenda.py: decides which are due;
-              pace.py: backoff after failures; origins.py: detects certificates from a previous ACME server;
+controller.py  obtains and renews all other certificates, on the leader; renewal_schedule.py: decides which are due;
+              backoff.py: backoff after failures; origins.py: detects certificates from a previous ACME server;
               alerts.py: alerts about certificates that are missing or expire soon
 accounts.py   the cluster's accounts at ACME servers; acme.py: the ACME protocol client
 orders.py     completes an ACME order; ready_nodes.py: waits until the nodes serve its HTTP-01 challenges

@@ -10,7 +10,7 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import format_for_command, short
 from consensus.queries.alerts import Problem, reconcile_alerts
-from consensus.queries.certificates import CertificateIndex, list_used_keys
+from consensus.queries.network.certificates import CertificateIndex, list_used_keys
 from consensus.store.state import State
 
 UPLOADED_EXPIRY_WARNING_S = 14 * 86_400.0

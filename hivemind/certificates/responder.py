@@ -10,7 +10,7 @@ from functools import partial
 
 import trio
 
-from consensus.replica.challenges import AcmeChallenges
+from consensus.replica.acme_challenges import AcmeChallenges
 from runtime.registry.http import serve_connection
 from runtime.registry.messages import RegistryRequest, RegistryResponse
 

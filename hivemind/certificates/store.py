@@ -49,7 +49,7 @@ def decrypt_certificate(keys: DataKeys, state: State, issued: IssuedCertificate)
 class ServedCertificates:
     """A cache of the decrypted certificates that the proxy serves.
 
-    `consensus.queries.certificates` decides which certificate a route uses.
+    `consensus.queries.network.certificates` decides which certificate a route uses.
     """
 
     def __init__(self, fsm: StateMachine, keys: DataKeys) -> None:

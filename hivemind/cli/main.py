@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.command_table import CommandTable, add_recommendations
-from hivemind.cli.connection.completed_names import complete_names
+from hivemind.cli.connection.name_completion import complete_names
 from hivemind.cli.connection.session import add_outer_options
 from hivemind.cli.synonyms import RootGroup
 from hivemind.terminal.terminal_text import protect_terminal

@@ -9,10 +9,10 @@ progress.py      how it reports to a node, and finds its address
 gateway.py       calls providers on behalf of the API, always on the leader
 
 driver.py        the interface to a provider: aws.py, azure.py, digitalocean.py, gcp.py and hetzner.py
-drivers.py       builds a driver with its credentials.py; guarded.py: handles unreadable responses
+drivers.py       builds a driver with its credentials.py; error_translation.py: handles unreadable responses
 driver_factory.py  creates the driver of each provider
 prices.py        keeps the price lists that providers have beside their API: aws_prices.py and azure_prices.py
 images.py        chooses the newest Debian of a provider
-rehearsal.py     simulates a dry run where the provider has none
+dry_run.py       simulates a dry run where the provider has none
 requests.py      retries requests as the provider allows
 """

@@ -27,7 +27,7 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud import images, rehearsal
+from hivemind.cloud import dry_run, images
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest
 from hivemind.cloud.requests import Authorise, Fault, ProviderHttpClient
@@ -155,13 +155,13 @@ class Ec2:
         """
         image = await self._find_image(order)
         of_image = _ARCHITECTURES.get(_text(image, "architecture"), "")
-        rehearsal.check_architecture(order, of_image=of_image, of_type=(await self._find_type(order)).architecture)
-        rehearsal.check_disk(order, image_gb=_list_disks(image).get(_text(image, "rootDeviceName"), 0))
+        dry_run.check_architecture(order, of_image=of_image, of_type=(await self._find_type(order)).architecture)
+        dry_run.check_disk(order, image_gb=_list_disks(image).get(_text(image, "rootDeviceName"), 0))
         for key in order.ssh_keys:
-            with rehearsal.report_missing_field("AWS", "ssh_keys", key):
+            with dry_run.report_missing_field("AWS", "ssh_keys", key):
                 await self._ask("DescribeKeyPairs", {"KeyName.1": key})
         for group in order.firewalls:
-            with rehearsal.report_missing_field("AWS", "firewalls", group):
+            with dry_run.report_missing_field("AWS", "firewalls", group):
                 await self._ask("DescribeSecurityGroups", {"GroupId.1": group})
         await self._check_zone(order)
         try:
@@ -312,7 +312,7 @@ class Ec2:
         """Raise CloudRefusal unless the instance type is offered in the requested zone, or in the subnet's zone."""
         zone, field = order.zone, "zone"
         if order.network:
-            with rehearsal.report_missing_field("AWS", "network", order.network):
+            with dry_run.report_missing_field("AWS", "network", order.network):
                 zone, field = _text(await self._find_subnet(order.network), "availabilityZone"), "network"
             if order.zone not in ("", zone):
                 raise CloudRefusal(f"zone: expected {zone!r}, where {order.network} is, got {order.zone!r}")

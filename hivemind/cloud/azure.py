@@ -23,7 +23,7 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud import images, rehearsal
+from hivemind.cloud import dry_run, images
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, InstanceRequest, after_acceptance
 from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
 
@@ -264,14 +264,14 @@ class Azure:
     async def _check_id(self, field: str, resource_id: str, version: str) -> None:
         if _ID.fullmatch(resource_id) is None:
             raise CloudRefusal(f"{field}: expected an id that begins with /subscriptions/, got {resource_id!r}")
-        with rehearsal.report_missing_field("Azure", field, resource_id):
+        with dry_run.report_missing_field("Azure", field, resource_id):
             await self._get(resource_id, version=version)
 
     async def _check_image(self, order: InstanceRequest, image: Mapping[str, str]) -> None:
         """Raise CloudRefusal if the image does not exist. Images in community and shared galleries are not checked."""
         if "id" not in image:
             name = ":".join(image.values())
-            with rehearsal.report_missing_field("Azure", "image", name):
+            with dry_run.report_missing_field("Azure", "image", name):
                 path = f"offers/{image['offer']}/skus/{image['sku']}/versions"
                 versions = await self._list_marketplace(image["publisher"], path)
             if not versions or image["version"] not in ("latest", *versions):
@@ -369,7 +369,7 @@ class Azure:
             key = name
             if " " not in name:
                 path = f"{await self._group('Microsoft.Compute')}/sshPublicKeys/{name}"
-                with rehearsal.report_missing_field("Azure", "ssh_keys", name):
+                with dry_run.report_missing_field("Azure", "ssh_keys", name):
                     key = (await self._get(path, version=_COMPUTE_API_VERSION))["properties"]["publicKey"]
             keys.append(key)
         keys = keys or [await trio.to_thread.run_sync(_generate_throwaway_key)]

@@ -26,7 +26,7 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud import images, rehearsal
+from hivemind.cloud import dry_run, images
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest
 from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
@@ -83,7 +83,7 @@ class DigitalOcean:
     async def perform_dry_run(self, order: InstanceRequest) -> None:
         self._make_create_body(order)
         sizes = [size for size in await self._fetch_all("sizes", "sizes", {}) if size["slug"] == order.instance_type]
-        rehearsal.check(
+        dry_run.check(
             "DigitalOcean",
             self._region,
             order,
@@ -94,7 +94,7 @@ class DigitalOcean:
         image = await self._find_image(order)
         if not self._is_offered(image):
             raise CloudRefusal(f"image: {order.image!r} is not available in {self._region}")
-        rehearsal.check_disk(order, image_gb=image.get("min_disk_size") or 0, type_gb=sizes[0]["disk"])
+        dry_run.check_disk(order, image_gb=image.get("min_disk_size") or 0, type_gb=sizes[0]["disk"])
         if order.network and all(network.id != order.network for network in await self.networks()):
             raise CloudRefusal(f"network: DigitalOcean has no {order.network!r} in {self._region}")
 
@@ -180,7 +180,7 @@ class DigitalOcean:
     async def _find_image(self, order: InstanceRequest) -> Any:
         """Return the requested image, or else the region's newest Debian. All droplet types are x86-64."""
         if order.image:
-            with rehearsal.report_missing_field("DigitalOcean", "image", order.image):
+            with dry_run.report_missing_field("DigitalOcean", "image", order.image):
                 return (await self._api.json("GET", f"{self._url}/images/{quote(order.image, safe='')}"))["image"]
         found = await self._fetch_all("images", "images", {"type": "distribution"})
         offered = {image["slug"] or "": image for image in found if self._is_offered(image)}

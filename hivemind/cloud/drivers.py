@@ -18,10 +18,10 @@ from api.interfaces.cloud_instance import CloudRefusal, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.addresses.driver import AddressDriver
 from hivemind.cloud.driver import Driver
-from hivemind.cloud.guarded import ErrorTranslatingAddressDriver, ErrorTranslatingDriver
+from hivemind.cloud.error_translation import ErrorTranslatingAddressDriver, ErrorTranslatingDriver
 from hivemind.cloud.prices import PriceList
 from hivemind.cloud.requests import TIMEOUT_S
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 from runtime.user_urls import UserUrls
 
 

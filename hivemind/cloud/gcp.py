@@ -24,7 +24,7 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud import images, rehearsal
+from hivemind.cloud import dry_run, images
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest, after_acceptance
 from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
 
@@ -106,15 +106,15 @@ class Gcp:
         named = _IMAGE.fullmatch(source)
         if named is None:
             raise CloudRefusal(f"image: expected projects/PROJECT/global/images/[family/]NAME, got {source!r}")
-        with rehearsal.report_missing_field("Google", "image", source):
+        with dry_run.report_missing_field("Google", "image", source):
             image = await self._api.json("GET", await self._url(named["path"], named["project"] or ""))
         if _is_retired(image):
             raise CloudRefusal(f"image: Google has retired {source!r}")
         of_image = _ARCHITECTURES.get(image.get("architecture", ""), "")
-        rehearsal.check_architecture(order, of_image=of_image, of_type=_architecture(kind))
-        rehearsal.check_disk(order, image_gb=int(image.get("diskSizeGb", 0)))
+        dry_run.check_architecture(order, of_image=of_image, of_type=_architecture(kind))
+        dry_run.check_disk(order, image_gb=int(image.get("diskSizeGb", 0)))
         network = f"regions/{self._region}/subnetworks/{order.network}" if order.network else "global/networks/default"
-        with rehearsal.report_missing_field("Google", "network", order.network or "default"):
+        with dry_run.report_missing_field("Google", "network", order.network or "default"):
             await self._api.json("GET", await self._url(network))
 
     async def delete(self, instance: Instance) -> None:

@@ -23,7 +23,7 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud import images, rehearsal
+from hivemind.cloud import dry_run, images
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, InstanceRequest, after_acceptance
 from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
@@ -91,7 +91,7 @@ class Hetzner:
     async def perform_dry_run(self, order: InstanceRequest) -> None:
         self._make_create_body(order)
         kind = await self._find_type(order)
-        rehearsal.check(
+        dry_run.check(
             "Hetzner",
             self._region,
             order,
@@ -100,13 +100,13 @@ class Hetzner:
             ssh_keys={text for key in await self.ssh_keys() for text in (key.id, key.name)},
         )
         image = await self._find_image(order, kind)
-        rehearsal.check_architecture(order, of_image=image["architecture"], of_type=kind["architecture"])
-        rehearsal.check_disk(order, image_gb=image["disk_size"], type_gb=kind["disk"])
+        dry_run.check_architecture(order, of_image=image["architecture"], of_type=kind["architecture"])
+        dry_run.check_disk(order, image_gb=image["disk_size"], type_gb=kind["disk"])
         if order.network:
-            with rehearsal.report_missing_field("Hetzner", "network", order.network):
+            with dry_run.report_missing_field("Hetzner", "network", order.network):
                 await self._api.json("GET", f"{self._url}/networks/{order.network}")
         for firewall in order.firewalls:
-            with rehearsal.report_missing_field("Hetzner", "firewalls", firewall):
+            with dry_run.report_missing_field("Hetzner", "firewalls", firewall):
                 await self._api.json("GET", f"{self._url}/firewalls/{firewall}")
 
     async def delete(self, instance: Instance) -> None:
@@ -228,7 +228,7 @@ class Hetzner:
         Images for different architectures share the same name.
         """
         if order.image.isdecimal():
-            with rehearsal.report_missing_field("Hetzner", "image", order.image):
+            with dry_run.report_missing_field("Hetzner", "image", order.image):
                 return (await self._api.json("GET", f"{self._url}/images/{order.image}"))["image"]
         fitting = {"architecture": kind["architecture"]}
         if order.image:

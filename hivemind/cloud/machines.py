@@ -32,17 +32,17 @@ from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineSta
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node import Node
 from consensus.model.operation import Step
-from consensus.queries import machine_progress
-from consensus.queries.drain import measure_drain_progress
-from consensus.queries.operations import describe_wait, list_node_conflicts
-from consensus.queries.volume_moves import list_mirrored
-from consensus.replica.attempts import try_command
+from consensus.queries.nodes import machine_progress
+from consensus.queries.nodes.drain import measure_drain_progress
+from consensus.queries.stacks.operations import describe_wait, list_node_conflicts
+from consensus.queries.volumes.volume_moves import list_mirrored
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cloud import failures
 from hivemind.cloud.driver import BrokenMachine, Driver, InstanceRequest
-from hivemind.cloud.pools.spare import describe_data_at_risk, describe_volumes_at_risk
+from hivemind.cloud.pools.scale_down import describe_data_at_risk, describe_volumes_at_risk
 from hivemind.cloud.user_data import cloud_config, join_script
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView

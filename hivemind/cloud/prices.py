@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.interfaces.cloud_instance import CloudAway, CloudError, InstanceType, OfferedTypes
-from hivemind.cloud.guarded import await_provider_response
+from hivemind.cloud.error_translation import await_provider_response
 
 log = structlog.get_logger()
 CACHE_TTL_S = 86400.0

@@ -16,7 +16,7 @@ from msgspec import Struct
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task, TaskState
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.volume_groups import list_writer_addresses
+from consensus.queries.volumes.volume_groups import list_writer_addresses
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cluster.lost_machines import LostMachines

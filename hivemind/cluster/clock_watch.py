@@ -15,7 +15,7 @@ from consensus.log.features import COMPARED_AGES
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.quantity import duration_text
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.attempts import try_commands
+from consensus.replica.background_proposals import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.node.time_service import is_synchronised

@@ -19,7 +19,7 @@ from consensus import clock
 from consensus.log.errors import Unavailable
 from consensus.model.alert import AlertKind, Severity
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.attempts import RETRY_S, try_commands
+from consensus.replica.background_proposals import RETRY_S, try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.cluster import gossip_meta

@@ -20,7 +20,7 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.quantity import duration_text
 from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.future_times import AHEAD_S, find_future_s, list_future_s, restart_waits
-from consensus.replica.attempts import try_command
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State

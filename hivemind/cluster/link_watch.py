@@ -23,7 +23,7 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import ConditionKind, Node, NodeStatus
 from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.raft import RaftError, RaftNode
-from consensus.replica.attempts import try_commands
+from consensus.replica.background_proposals import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State

@@ -19,11 +19,11 @@ from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.peer.channel import PeerChannel
 from membership import Membership
 from runtime.container_access import GatewayError
+from runtime.container_gateway.client import ContainerGateway
+from runtime.container_gateway.local import CPU_TIMES
 from runtime.engine.base import CpuTime
 from runtime.engine.errors import EngineError
-from runtime.gateway.client import ContainerGateway
-from runtime.gateway.local import CPU_TIMES
-from runtime.node.vitals import unpack
+from runtime.node.resource_sampler import unpack
 from runtime.peers.nodes import Nodes
 
 log = structlog.get_logger()

@@ -8,7 +8,7 @@ import trio
 from consensus.commands import ReportReversion
 from consensus.log.features import COMPARED_AGES
 from consensus.raft import RaftNode
-from consensus.replica.attempts import retry_until_committed
+from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 

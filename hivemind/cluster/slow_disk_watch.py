@@ -18,7 +18,7 @@ from consensus import clock
 from consensus.log.features import PARTIAL_PARTITIONS
 from consensus.model.alert import AlertKind, Severity
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.attempts import try_commands
+from consensus.replica.background_proposals import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 

@@ -15,7 +15,7 @@ from consensus.log.features import UDP_ALERTS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import Node
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.attempts import try_commands
+from consensus.replica.background_proposals import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from membership import Health

@@ -19,7 +19,7 @@ from consensus.store.state import State
 from hivemind.cluster.leader_calls import LeaderCalls, LeaderReplaced
 from hivemind.cluster.quorum_watch import QuorumWatch
 from membership import Membership, MemberState
-from runtime.node.vitals import unpack
+from runtime.node.resource_sampler import unpack
 from runtime.peers.errors import PeerError, PeerRefusal
 
 log = structlog.get_logger()

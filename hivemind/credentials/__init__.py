@@ -1,6 +1,6 @@
 """Storage, renewal and rotation of the keys and credentials of a node and its cluster.
 
-identity_keeper.py      writes this node's identity file; renewal.py: renews its certificate
+identity_store.py       writes this node's identity file; renewal.py: renews its certificate
 gossip_keys.py          manages the gossip encryption keys
 token_keys.py           the keys that sign API tokens
 password_reset.py       resets a forgotten admin password

@@ -21,7 +21,7 @@ from consensus.model.cluster import CaLink, CaRotation, Cluster, NextCa
 from consensus.outcomes import Refusal, refuse_level
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.credentials.identity_keeper import IdentityStore
+from hivemind.credentials.identity_store import IdentityStore
 from hivemind.credentials.renewal import reissue_certificate
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.token_keys import derive_fingerprint_key

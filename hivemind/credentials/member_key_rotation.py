@@ -24,11 +24,11 @@ from consensus.commands import RotateMemberKey
 from consensus.log.features import COMMANDS_SINCE
 from consensus.model.node import NodeStatus
 from consensus.outcomes import Refusal, refuse_level
-from consensus.queries import sealed
+from consensus.queries.security import sealed
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine, WrittenRows
 from hivemind.credentials.data_keys import new_data_key
-from hivemind.credentials.identity_keeper import IdentityStore
+from hivemind.credentials.identity_store import IdentityStore
 from hivemind.credentials.sealing import MemberKeys, fingerprint, seal, unseal
 from hivemind.peer.channel import PeerChannel
 from runtime.peers.errors import PeerError, PeerRefusal

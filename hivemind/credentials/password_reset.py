@@ -21,7 +21,7 @@ from consensus.log.errors import ConsensusError, Unavailable
 from consensus.model.origin import Origin
 from consensus.model.user import Role
 from consensus.outcomes import Refusal
-from consensus.queries.second_factors import find_second_factor
+from consensus.queries.security.two_factor import find_second_factor
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.own_daemon import call_own_daemon

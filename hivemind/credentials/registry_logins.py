@@ -14,7 +14,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.secret import Secret, SecretUnavailable
-from consensus.queries.previews import find_login_namespace
+from consensus.queries.stacks.previews import find_login_namespace
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime import oom_scores

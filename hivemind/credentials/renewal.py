@@ -15,7 +15,7 @@ import trio
 from consensus import clock
 from consensus.model.cluster import Cluster
 from consensus.replica.state_machine import StateMachine
-from hivemind.credentials.identity_keeper import IdentityStore
+from hivemind.credentials.identity_store import IdentityStore
 from hivemind.peer.ca import CERTIFICATE_LIFETIME_S, KNOWN_PAST_S, ClusterCA, make_csr
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity

@@ -18,7 +18,7 @@ from consensus import clock
 from consensus.commands import RotateTokenKey
 from consensus.log.errors import Unavailable
 from consensus.model.cluster import Cluster
-from consensus.replica.attempts import try_command
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.sealing import MemberKeys

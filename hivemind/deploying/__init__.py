@@ -1,14 +1,14 @@
 """The client-side library that deploys a project: builds its images, uploads its folders, and submits it.
 
 The CLI uses it for `stack deploy`, `apply` and `helm`, and nodes use it to deploy on a Git push. It reports progress as
-typed events and raises its own errors. It never prints or exits: `hivemind.watching` renders the events.
+typed events and raises its own errors. It never prints or exits: `hivemind.progress` renders the events.
 
 adoption.py         prepares the takeover of a project that is running under docker compose
 build_context.py    packs a build context as a tar archive, and fingerprints it
 build_keys.py       translates the keys under `build` to build options and credentials
 builds.py           builds the images of a compose project's services before the stack is deployed
 charts.py           reads a Helm chart and its values, and installs or upgrades a release
-clones.py           clones build contexts that are Git repositories
+git_contexts.py     clones build contexts that are Git repositories
 compose_files.py    finds a command's compose files, and the name of their stack
 conflict_choices.py  the user's choices for conflicts between local folders and their volumes
 connection.py       the cluster connection interface that a deploy uses

@@ -21,10 +21,10 @@ from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from consensus.model.stack_build import SECRETS_ARGUMENT
 from hivemind.deploying.build_context import BuildContext, read_context
 from hivemind.deploying.build_keys import check_keys, list_ignored, parse_options, read_credentials
-from hivemind.deploying.clones import GitClones
 from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import BuildStarted, DeployWarning, Report
+from hivemind.deploying.git_contexts import GitClones
 from hivemind.deploying.image_build import run_build
 from hivemind.deploying.services import list_with_dependencies
 from runtime.builds.base_images import list_context_sources, list_needed_images, list_open_arguments, replace_images

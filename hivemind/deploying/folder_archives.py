@@ -16,9 +16,9 @@ import trio
 
 from hivemind.client.address import path_part
 from hivemind.exception_groups import first_error
-from runtime.volumes.archive import CHUNK_BYTES
-from runtime.volumes.folder_entries import describe_file
-from runtime.volumes.folder_plan import INDEX, Entry, FolderIndex, SyncReport, is_within
+from runtime.volumes.archives.archive import CHUNK_BYTES
+from runtime.volumes.sync.folder_entries import describe_file
+from runtime.volumes.sync.folder_plan import INDEX, Entry, FolderIndex, SyncReport, is_within
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Folder

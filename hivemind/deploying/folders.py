@@ -25,8 +25,8 @@ from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.events import DeployWarning, Notice, Report
 from hivemind.deploying.folder_archives import Write, index_folder, send_edits, upload
 from runtime.portable_files import make_relative
-from runtime.volumes import archive
-from runtime.volumes.folder_plan import ROOT, FolderIndex, SyncReport, is_within
+from runtime.volumes.archives import archive
+from runtime.volumes.sync.folder_plan import ROOT, FolderIndex, SyncReport, is_within
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Folder, Project

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from api.formats.compose.unselected import list_written_paths, summarise_services
+from api.formats.compose.partial_deploys import list_written_paths, summarise_services
 from hivemind.deploying.errors import InvalidInput
 
 if TYPE_CHECKING:

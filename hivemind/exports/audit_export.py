@@ -16,12 +16,12 @@ from api.routes.audit import audit_item
 from consensus.commands import MarkAuditExport
 from consensus.log.features import EXPORTED_AUDIT
 from consensus.model.audit import AUDIT_EXPORT, AuditRecord, ExportMark
-from consensus.replica.attempts import retry_until_committed
+from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.exports.courier import LogShipper
 from hivemind.exports.delivery import Delivery
 from hivemind.exports.log_lines import LogChunk, LogOrigin, Position
+from hivemind.exports.log_shipper import LogShipper
 from runtime.container_access import LogLine
 
 BATCH_SIZE = 500

@@ -6,11 +6,11 @@ from functools import partial
 
 import trio
 
-from hivemind.exports.courier import LogShipper
 from hivemind.exports.log_lines import LogChunk, LogOrigin, Position, ResumeFilter
+from hivemind.exports.log_shipper import LogShipper
 from hivemind.exports.positions import Positions
-from runtime.gateway.local import NodeContainers
-from runtime.gateway.logs import LogRequest
+from runtime.container_gateway.local import NodeContainers
+from runtime.container_gateway.logs import LogRequest
 
 BUFFER_WAIT_TIMEOUT_S = 1.0
 """How long to wait for space in the export buffer.

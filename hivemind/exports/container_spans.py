@@ -14,7 +14,7 @@ from msgspec import Struct
 from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.replica.state_machine import StateMachine, WrittenRows
 from hivemind.exports.spans import Span, SpanId
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 
 TRACE_WINDOW_S = 600.0
 """How long after a request the new containers of its apps are attributed to its trace."""

@@ -22,19 +22,19 @@ from consensus.model.namespace import short
 from consensus.model.observability_settings import LoggingSettings
 from consensus.model.setting import section_of
 from consensus.model.task import NETWORK_HOLDER, Task, TaskState, TaskStatus
-from consensus.queries.owners import explain_stop
+from consensus.queries.security.owners import explain_stop
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.container_log import ContainerLog
-from hivemind.exports.courier import LogShipper
 from hivemind.exports.delivery import Delivery, TargetAway, TargetRefuses
-from hivemind.exports.following import follow_export
 from hivemind.exports.log_lines import START, LogChunk, LogOrigin
+from hivemind.exports.log_shipper import LogShipper
 from hivemind.exports.log_targets import open_log_target
 from hivemind.exports.positions import Positions
+from hivemind.exports.reconfiguration import follow_export
 from runtime import labels
 from runtime.container_access import ContainerGone, GatewayError, LogLine
-from runtime.gateway.local import NodeContainers
+from runtime.container_gateway.local import NodeContainers
 from runtime.supervision.restarts import keep_running
 
 log = structlog.get_logger()

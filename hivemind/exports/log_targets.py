@@ -11,7 +11,7 @@ import msgspec
 import trio
 
 from consensus.model.observability_settings import LoggingSettings
-from hivemind.exports import answers, log_formats
+from hivemind.exports import log_formats, responses
 from hivemind.exports.delivery import RejectedItems, RequestTooLarge, TargetAway, TargetRefuses
 from hivemind.exports.http_target import HttpTarget
 from hivemind.exports.log_lines import LogChunk
@@ -77,12 +77,12 @@ class Elasticsearch:
         body = await trio.to_thread.run_sync(log_formats.encode_bulk, parts, self._index)
         answer = await self._http.post(self._url, body, "application/x-ndjson")
         # Per-line errors arrive inside a successful response, so an error status is always about the URL or the server.
-        answers.check_export(self._http.endpoint, answer, final=())
+        responses.check_export(self._http.endpoint, answer, final=())
         try:
             result = await trio.to_thread.run_sync(log_formats.parse_bulk_response, answer.content)
         except msgspec.DecodeError as error:
             raise TargetAway(f"{self._http.endpoint} is not an Elasticsearch server: {error}") from error
-        reason = f"{self._http.endpoint}: {answers.shorten(result.reason)}"
+        reason = f"{self._http.endpoint}: {responses.shorten(result.reason)}"
         if result.repeat:
             raise TargetAway(reason)
         return RejectedItems(result.refused, reason) if result.refused else RejectedItems()
@@ -108,14 +108,14 @@ class Loki:
         endpoint = self._http.endpoint
         body = await trio.to_thread.run_sync(log_formats.encode_loki_push, streams)
         answer = await self._http.post(endpoint, body, "application/json")
-        if divisible and answers.exceeds_loki_rate(answer):
-            raise RequestTooLarge(answers.explain_response(endpoint, answer))
+        if divisible and responses.exceeds_loki_rate(answer):
+            raise RequestTooLarge(responses.explain_response(endpoint, answer))
         try:
-            answers.check_export(endpoint, answer, answers.PERMANENT_STATUSES)
+            responses.check_export(endpoint, answer, responses.PERMANENT_STATUSES)
         except TargetRefuses as error:
             if answer.status_code != 400 or isinstance(error, RequestTooLarge):
                 raise
-            count = answers.count_loki_refusals(answer.text, len(streams))
+            count = responses.count_loki_refusals(answer.text, len(streams))
             if count is not None or len(streams) == 1:
                 return RejectedItems(len(streams[0].values) if count is None else count, str(error))
             return RejectedItems(await self._count_refused(streams), str(error))
@@ -142,6 +142,6 @@ class OtlpReceiver:
 
     async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
         body = await trio.to_thread.run_sync(log_formats.encode_otlp, parts, self._source)
-        answer = await self._http.post(self._http.endpoint, body, answers.PROTOBUF)
-        answers.check_export(self._http.endpoint, answer, answers.OTLP_PERMANENT_STATUSES)
-        return answers.read_partial_success(answer)
+        answer = await self._http.post(self._http.endpoint, body, responses.PROTOBUF)
+        responses.check_export(self._http.endpoint, answer, responses.OTLP_PERMANENT_STATUSES)
+        return responses.read_partial_success(answer)

@@ -14,7 +14,7 @@ from api.interfaces.exports import ExportStatus
 from consensus.model.observability_settings import COLLECTORS, MetricsSettings
 from consensus.model.setting import section_of
 from consensus.replica.state_machine import StateMachine
-from hivemind.exports.following import follow_settings
+from hivemind.exports.reconfiguration import follow_settings
 from runtime.registry.http import serve_connection
 from runtime.registry.messages import RegistryRequest, RegistryResponse
 from runtime.supervision.problems import record_problem

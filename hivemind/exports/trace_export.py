@@ -13,12 +13,12 @@ import trio
 from api.interfaces.exports import ExportStatus
 from consensus.model.observability_settings import TracingSettings
 from consensus.model.setting import section_of
-from consensus.queries.owners import explain_stop
+from consensus.queries.security.owners import explain_stop
 from consensus.replica.state_machine import StateMachine
-from hivemind.exports import answers, trace_formats
+from hivemind.exports import responses, trace_formats
 from hivemind.exports.delivery import Delivery, RejectedItems, TargetAway, TargetRefuses
-from hivemind.exports.following import follow_export
 from hivemind.exports.http_target import HttpTarget
+from hivemind.exports.reconfiguration import follow_export
 from hivemind.exports.spans import Span, SpanId
 
 JAEGER_PATH = "/api/traces"
@@ -110,16 +110,16 @@ class TraceExport:
             where, path = settings.endpoint, urlsplit(settings.endpoint).path
         except ValueError as error:
             raise TargetAway(f"{settings.endpoint} is not a valid URL: {error}") from None
-        encode, content_type, final = trace_formats.encode_otlp, answers.PROTOBUF, answers.OTLP_PERMANENT_STATUSES
+        encode, content_type, final = trace_formats.encode_otlp, responses.PROTOBUF, responses.OTLP_PERMANENT_STATUSES
         if path.rstrip("/").endswith(JAEGER_PATH):
             encode, content_type, final = (
                 trace_formats.encode_jaeger,
                 "application/x-thrift",
-                answers.PERMANENT_STATUSES,
+                responses.PERMANENT_STATUSES,
             )
         elif not path.strip("/"):
             where = where.rstrip("/") + OTLP_PATH
         body = encode(spans, settings.service_name, self._node_id)
         answer = await target.post(where, body, content_type)
-        answers.check_export(target.endpoint, answer, final)
-        return answers.read_partial_success(answer)
+        responses.check_export(target.endpoint, answer, final)
+        return responses.read_partial_success(answer)

@@ -10,8 +10,8 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from runtime.peers.chunks import declare_download
 from runtime.peers.nodes import NOTHING, Service
-from runtime.peers.pieces import declare_download
 from runtime.peers.responses import GATEWAY_ERRORS
 
 

@@ -18,12 +18,12 @@ from consensus.model.node import NodeFacts, NodeStatus
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.lifecycle.founding import join_token
+from hivemind.lifecycle.cluster_init import join_token
 from hivemind.lifecycle.joining import Admission
 from hivemind.peer.ca import ClusterCA
 from hivemind.peer.identity import Identity
+from hivemind.peer.shared_secret_auth import Vouch, respond_to_challenge
 from hivemind.peer.token import secret_matches
-from hivemind.peer.vouch import Vouch, respond_to_challenge
 from runtime.peers.errors import CertificateInvalid, PeerRefusal
 
 log = structlog.get_logger()

@@ -1,7 +1,7 @@
 """Peer discovery for cluster bootstrap: identically configured machines find each other and form a cluster.
 
-The `founder` module decides which machine creates the cluster. Until then, each machine listens on its peer port with a
-certificate from its own throwaway CA. `peer.vouch` explains why the responses can be trusted.
+The `bootstrap_election` module decides which machine creates the cluster. Until then, each machine listens on its peer
+port with a certificate from its own throwaway CA. `peer.vouch` explains why the responses can be trusted.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ import trio
 from nacl.secret import SecretBox
 
 from hivemind.config import DaemonConfig
-from hivemind.lifecycle.errors import StartupError
-from hivemind.lifecycle.founder import (
+from hivemind.lifecycle.bind_errors import explain_bind_errors
+from hivemind.lifecycle.bootstrap_election import (
     Address,
     Bootstrap,
     HasNoCluster,
@@ -32,14 +32,14 @@ from hivemind.lifecycle.founder import (
     Wait,
     decide,
 )
-from hivemind.lifecycle.listening import explain_bind_errors
+from hivemind.lifecycle.errors import StartupError
 from hivemind.observability import service_manager
 from hivemind.peer.ca import ClusterCA, make_csr, make_key
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from hivemind.peer.join import request_secret_proof
+from hivemind.peer.shared_secret_auth import NO_CLUSTER_ID, Vouch, derive_join_secret, respond_to_challenge
 from hivemind.peer.token import JoinToken
-from hivemind.peer.vouch import NO_CLUSTER_ID, Vouch, derive_join_secret, respond_to_challenge
 from runtime.peers.errors import PeerError, PeerRefusal, PeerUnreachable
 
 log = structlog.get_logger()

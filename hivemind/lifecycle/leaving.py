@@ -15,13 +15,13 @@ import trio
 from consensus.commands import RemoveNode, SetMaintenance
 from consensus.log.features import FIELDS_SINCE
 from consensus.model.operation import Step
-from consensus.queries.addresses import list_transferable_addresses
-from consensus.queries.leaving import explain_last_node
-from consensus.queries.operations import RULES, describe_wait, list_node_conflicts
-from consensus.queries.stop_order import compute_max_stop_s
-from consensus.queries.volume_moves import Hold, list_holds, list_mirrored, list_written
+from consensus.queries.apps.stop_order import compute_max_stop_s
+from consensus.queries.network.addresses import list_transferable_addresses
+from consensus.queries.nodes.leaving import explain_last_node
+from consensus.queries.stacks.operations import RULES, describe_wait, list_node_conflicts
+from consensus.queries.volumes.volume_moves import Hold, list_holds, list_mirrored, list_written
 from consensus.raft import RaftError, RaftNode
-from consensus.replica.attempts import try_command
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -200,7 +200,7 @@ class LeaveHandler:
     async def _transfer_leadership(self) -> None:
         """Transfer Raft leadership, because the leader that removes this node must also choose the voters afterwards.
 
-        If this node is the only voter, the orchestrator first promotes another node (orchestrator/voters.py).
+        If this node is the only voter, the orchestrator first promotes another node (orchestrator/nodes/voters.py).
         """
         while self._raft.is_leader and self._has_others():
             seen = self._raft.leadership

@@ -13,11 +13,11 @@ from consensus.log.errors import ConsensusError
 from consensus.model.node import NodeFacts, NodeStatus
 from consensus.outcomes import Refusal
 from consensus.raft import RaftError, RaftNode
-from consensus.replica.attempts import retry_until_committed
+from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from hivemind.cluster.addresses import AddressBook
 from hivemind.lifecycle.errors import StartupError
-from hivemind.lifecycle.first_steps import PostJoinSteps, StartAsFounder, StartFromBackup
+from hivemind.lifecycle.post_join import PostJoinSteps, StartAsFounder, StartFromBackup
 from membership import Membership, Peer
 
 log = structlog.get_logger()

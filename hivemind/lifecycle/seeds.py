@@ -10,8 +10,8 @@ import trio
 from hivemind.peer.ca import fingerprint, load_certificate
 from hivemind.peer.identity import Identity
 from hivemind.peer.join import UnverifiedPeer, identify_peer
+from hivemind.peer.shared_secret_auth import NO_CLUSTER_ID
 from hivemind.peer.token import parse_token
-from hivemind.peer.vouch import NO_CLUSTER_ID
 from runtime.peers.errors import PeerError, TokenInvalid
 
 RESPONSE_TIMEOUT_S = 2.0

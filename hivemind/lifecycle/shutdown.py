@@ -17,14 +17,14 @@ from consensus.log.errors import ConsensusError
 from consensus.model.node import NodeStatus
 from consensus.model.volume_group import Handover, VolumeGroup
 from consensus.outcomes import Refusal
-from consensus.queries.volume_groups import find_group, list_intact_mirrors
+from consensus.queries.volumes.volume_groups import find_group, list_intact_mirrors
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.observability import service_manager
 from hivemind.orchestrator.volumes.groups import MountLayout
 from hivemind.orchestrator.volumes.handovers import list_targets
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 
 log = structlog.get_logger()
 

@@ -2,8 +2,8 @@
 
 service.py   installs and removes the systemd unit hivemind.service
 cluster_restore.py  restores a cluster from a backup repository, with this machine as its first node
-examination.py  runs the checks of `hivemind doctor`; findings.py: turns their results into advice
+doctor.py    runs the checks of `hivemind doctor`; findings.py: turns their results into advice
 protection.py  checks the daemon's OOM score and reserved resources, for `doctor`
-floating.py  detects and stops the node's keepalived
+floating_addresses.py  detects and stops the node's keepalived
 firewall/    traces a node's packets through this machine's firewall rules, for `doctor`
 """

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from consensus.model.backup import S3Target, Target
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.machine import service
-from hivemind.node.data_dir import refuse_foreign_files
-from hivemind.node.lockfile import find_daemon_pid, locked
-from hivemind.recovery import first_state, lacks, restoring, unused_node
+from hivemind.node.host.data_dir import refuse_foreign_files
+from hivemind.node.host.lockfile import find_daemon_pid, locked
+from hivemind.recovery import initial_state, missing_resources, restoring, unused_node
 from hivemind.recovery.cluster_plan import ClusterPlan
 from hivemind.recovery.restoring import RestoreSummary
 
@@ -45,11 +45,11 @@ def restore_cluster(
         old = policy.access.target
         if isinstance(old, S3Target) and (old.endpoint, old.bucket) == (target.endpoint, target.bucket):
             target = replace(target, access_key_id=old.access_key_id, secret_key_sealed=old.secret_key_sealed)
-    prepare = partial(first_state.prepare, plan, target, keys.seal, node_id)
+    prepare = partial(initial_state.prepare, plan, target, keys.seal, node_id)
     new = restoring.make_cluster(
         plan.image, node_id, plan.saved.member_keys, reset_admin=reset_admin, rehearsal=rehearsal, prepare=prepare
     )
-    labels = first_state.merge_labels(before)
+    labels = initial_state.merge_labels(before)
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     refuse_foreign_files(data_dir)
     if (pid := find_daemon_pid(data_dir)) is not None:
@@ -58,8 +58,10 @@ def restore_cluster(
         unused_node.set_aside(data_dir)
         restoring.write_node(new, data_dir, term=1, labels=labels)
     lost = [
-        *lacks.list_unrestored(new.image.state, first_state.list_restored_volumes(plan), plan.blobs),
-        *lacks.list_included_paths(new.image.state, {each.host_path for own in plan.stacks for each in own.host_paths}),
-        *lacks.list_unplaceable(new.image.state, {**labels, "node.id": node_id}),
+        *missing_resources.list_unrestored(new.image.state, initial_state.list_restored_volumes(plan), plan.blobs),
+        *missing_resources.list_included_paths(
+            new.image.state, {each.host_path for own in plan.stacks for each in own.host_paths}
+        ),
+        *missing_resources.list_unplaceable(new.image.state, {**labels, "node.id": node_id}),
     ]
     return restoring.summarize(new, plan.saved_at_s, lost)

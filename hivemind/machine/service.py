@@ -13,8 +13,8 @@ from pathlib import Path
 
 from hivemind.config import ConfigError, DaemonConfig, default_data_dir, load
 from hivemind.interruptible import run_interruptible
-from hivemind.machine.floating import release_addresses
-from hivemind.node import engine_memory
+from hivemind.machine.floating_addresses import release_addresses
+from hivemind.node.host import stored_engine
 from hivemind.observability.service_manager import LEAVING
 from runtime.engine.docker_api import local_host
 from runtime.network.dns.standby_keeper import end_standby, socket_path
@@ -121,7 +121,7 @@ def runs_without_containers(settings: DaemonConfig) -> bool:
     """Return whether a daemon with these settings uses, or will choose, the containerless process engine."""
     if settings.runtime != "auto" or settings.docker_host:
         return settings.runtime == "process"
-    if memory := engine_memory.load(settings.data_dir):
+    if memory := stored_engine.load(settings.data_dir):
         return memory.facts.engine == "process"
     return local_host.find_installed_engine() is None and not os.path.exists(local_host.DOCKER_SOCKET)
 
@@ -130,7 +130,7 @@ def _find_engine_unit(settings: DaemonConfig) -> str:
     """Return the systemd unit of the node's container engine, or "" for the process engine or a custom address."""
     if runs_without_containers(settings):
         return ""
-    memory = engine_memory.load(settings.data_dir)
+    memory = stored_engine.load(settings.data_dir)
     host = settings.docker_host or (memory.docker_host if memory else "") or local_host.find_local_host()
     match host.replace("///var/run/", "///run/"):
         case "unix:///run/podman/podman.sock":

@@ -20,10 +20,10 @@ from hivemind.cluster.gossip_meta import GossipMeta, Intent
 from hivemind.cluster.known_peers import KnownPeer
 from hivemind.cluster.leader_calls import RELAY_SERVICE, LeaderCalls
 from hivemind.config import DaemonConfig
-from hivemind.credentials.identity_keeper import IdentityStore
-from hivemind.lifecycle.listening import explain_bind_errors
+from hivemind.credentials.identity_store import IdentityStore
+from hivemind.lifecycle.bind_errors import explain_bind_errors
 from hivemind.node.core import NodeCore
-from hivemind.node.crashes import Crashes
+from hivemind.node.monitors.crashes import Crashes
 from hivemind.node.restart import Restart
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.channel import PeerChannel

@@ -15,8 +15,8 @@ from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.addresses import AddressBook
 from hivemind.cluster.leader_calls import LeaderCalls
 from hivemind.config import DaemonConfig
-from hivemind.credentials.identity_keeper import IdentityStore
-from hivemind.node.crashes import Crashes
+from hivemind.credentials.identity_store import IdentityStore
+from hivemind.node.monitors.crashes import Crashes
 from hivemind.node.restart import Restart
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.channel import PeerChannel

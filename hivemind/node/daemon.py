@@ -18,19 +18,19 @@ from consensus.raft.errors import describe_rejoin
 from consensus.replica.row_encoding import prepare_encoding
 from hivemind.cluster import last_time
 from hivemind.cluster.gossip_meta import Intent
-from hivemind.lifecycle import clones, first_steps, leaving
+from hivemind.lifecycle import clones, leaving, post_join
+from hivemind.lifecycle.bind_errors import explain_bind_errors
 from hivemind.lifecycle.errors import StartupError
-from hivemind.lifecycle.first_steps import PostJoinSteps, StartAsFounder, StartAsLearner, StartFromBackup
-from hivemind.lifecycle.listening import explain_bind_errors
+from hivemind.lifecycle.post_join import PostJoinSteps, StartAsFounder, StartAsLearner, StartFromBackup
 from hivemind.node import heap
 from hivemind.node.assembly import encode_gossip_meta, open_gossip
+from hivemind.node.components.wiring import Components
 from hivemind.node.core import NodeCore
-from hivemind.node.data_dir import forget_cluster
-from hivemind.node.parts import Components
+from hivemind.node.host.data_dir import forget_cluster
 from hivemind.observability import service_manager
 from hivemind.recovery.repairs import explain_failed_entry
 from runtime import labels
-from runtime.supervision.containment import catch_and_report, current_component
+from runtime.supervision.error_boundary import catch_and_report, current_component
 from runtime.supervision.problems import current_problems
 from runtime.supervision.supervisor import Component, Supervisor
 from runtime.waiting import wait_first
@@ -123,7 +123,7 @@ class Daemon:
         nursery.start_soon(self._watch_refusal)
 
     def _list_lifecycle_components(self, parts: Components) -> list[Component]:
-        first_steps_done = partial(first_steps.done, self.core.config.data_dir)
+        first_steps_done = partial(post_join.done, self.core.config.data_dir)
         announce = partial(
             parts.cluster.presence.announce_start,
             self._steps,

@@ -25,17 +25,19 @@ from consensus.raft import StorageError
 from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig, has_identity, redact_settings, unknown_variables
 from hivemind.exception_groups import first_error
-from hivemind.lifecycle import first_steps
+from hivemind.lifecycle import post_join
 from hivemind.lifecycle.errors import StartupError
-from hivemind.lifecycle.first_steps import StartAsLearner, StartFromBackup
-from hivemind.lifecycle.obtain import obtain_identity
-from hivemind.node import crashes, engine_memory, facts, heap, signals, sole_member
+from hivemind.lifecycle.node_identity import obtain_identity
+from hivemind.lifecycle.post_join import StartAsLearner, StartFromBackup
+from hivemind.node import heap, signals, sole_member
 from hivemind.node.assembly import make_core
 from hivemind.node.daemon import Daemon
-from hivemind.node.data_dir import place_pool, refuse_foreign_files
-from hivemind.node.engine import EngineInUse, NodeEngine, find_engine
-from hivemind.node.lockfile import AlreadyRunning, locked
-from hivemind.node.predecessors import end_predecessors
+from hivemind.node.host import facts, stored_engine
+from hivemind.node.host.data_dir import place_pool, refuse_foreign_files
+from hivemind.node.host.engine import EngineInUse, NodeEngine, find_engine
+from hivemind.node.host.lockfile import AlreadyRunning, locked
+from hivemind.node.host.predecessors import end_predecessors
+from hivemind.node.monitors import crashes
 from hivemind.node.restart import Restart
 from hivemind.observability import logs
 from hivemind.observability.loop_lag import LoopLag
@@ -97,7 +99,7 @@ def convert_startup_errors() -> Iterator[None]:
 
 def find_previous_address(data_dir: Path) -> str:
     """Return the address at which nodes on other machines last knew this node, or "" if there are no such nodes."""
-    memory = engine_memory.load(data_dir)
+    memory = stored_engine.load(data_dir)
     if memory is None or ip_address(memory.facts.address).is_loopback:
         return ""
     address = memory.facts.address
@@ -154,11 +156,11 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event, restart
         if identity is None:
             return
         if engine.away is None:
-            await trio.to_thread.run_sync(engine_memory.save, config.data_dir, engine.memory(node_facts))
+            await trio.to_thread.run_sync(stored_engine.save, config.data_dir, engine.memory(node_facts))
         if overlay.mode is OverlayMode.OFF:
             # If an earlier daemon used the overlay, its standby DNS server would otherwise serve stale records forever.
             await end_standby(socket_path(), owner=name_owner(identity.cluster_id, identity.node_id))
-        steps = first_steps.load(config.data_dir)
+        steps = post_join.load(config.data_dir)
         if steps is not None:
             previous = steps.previous if isinstance(steps, StartFromBackup) else ""
             await end_predecessors(config.data_dir, identity.cluster_id, identity.node_id, previous)

@@ -5,7 +5,7 @@ metrics.py         the metrics registry, and the node, container, scheduler and 
 gossip_metrics.py  gossip metrics; dns_metrics.py: DNS resolver metrics
 container_metrics.py  the resource usage of containers; request_metrics.py: HTTP requests to app domains
 export_metrics.py  metrics about exports to other systems
-part_metrics.py    metrics about failing daemon components
+component_metrics.py  metrics about failing daemon components
 mirror_metrics.py  the replication lag of this node's volume mirrors
 address_metrics.py the floating addresses that this node holds
 loop_lag.py        measures how long individual task steps block the event loop

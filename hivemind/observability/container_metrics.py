@@ -9,7 +9,7 @@ from prometheus_client.metrics_core import Metric
 
 from consensus.model.namespace import short
 from hivemind.observability.metrics import Source
-from runtime.history.sampler import ReplicaUsage
+from runtime.usage_history.sampler import ReplicaUsage
 
 _LABELS = ("container", "app", "namespace")
 

@@ -17,8 +17,8 @@ from consensus.raft import LATENCY_BUCKETS_S, Latencies, RaftMetrics, RaftNode
 from consensus.replica.state_machine import StateMachine
 from hivemind.observability.loop_lag import BUCKETS_S, LoopLag
 from runtime.images.cleaner import ImageCounts
-from runtime.node.node_vitals import NodeVitals
-from runtime.supervision.containment import catch_and_report
+from runtime.node.resource_sample import NodeVitals
+from runtime.supervision.error_boundary import catch_and_report
 
 Source = Callable[[], Iterable[Metric]]
 

@@ -8,7 +8,7 @@ from prometheus_client.core import CounterMetricFamily
 from prometheus_client.metrics_core import Metric
 
 from hivemind.observability.metrics import Source
-from runtime.proxy.figures import STATUS_CLASSES, RequestCounts
+from runtime.proxy.request_metrics import STATUS_CLASSES, RequestCounts
 
 
 def collect_request_metrics(totals: Callable[[], Mapping[tuple[str, str], RequestCounts]]) -> Source:

@@ -20,50 +20,34 @@ from consensus.clock_steps import Steps
 from consensus.commands import AnyCommand
 from consensus.model.node import ConditionKind, HostPort, Node, NodeStatus, Taint
 from consensus.model.wait import AwaitsApps
-from consensus.queries.job_dependencies import is_unreleased, list_dependent_jobs
+from consensus.queries.apps.job_dependencies import is_unreleased, list_dependent_jobs
 from consensus.store import lookups
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from hivemind.orchestrator import (
-    dependencies,
-    evacuation,
-    failure_alerts,
-    features,
-    global_apps,
-    image_alerts,
-    jobs,
-    liveness,
-    mass_loss,
-    pipelines,
-    placement,
-    previews,
-    rebalancing,
-    replicas,
-    rescheduling,
-    rolling,
-    rollout,
-    runs,
-    undo_copies,
-    unisolated,
-)
-from hivemind.orchestrator.agenda import Timers
-from hivemind.orchestrator.autoscaling import Autoscaling
-from hivemind.orchestrator.backups import BackupWatch
-from hivemind.orchestrator.balance_watch import BalanceWatch
+from hivemind.orchestrator.alerts import failure_alerts, image_alerts
+from hivemind.orchestrator.apps import dependencies, global_apps, replicas, rolling, rollout
+from hivemind.orchestrator.apps.autoscaling import Autoscaling
+from hivemind.orchestrator.apps.new_versions import NewVersionWatch
+from hivemind.orchestrator.apps.restart_dependents import DependentRestarts
+from hivemind.orchestrator.apps.stop_order import DeferredStops
 from hivemind.orchestrator.changed_names import ChangedNames
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.followers import DependentRestarts
-from hivemind.orchestrator.held_stops import DeferredStops
-from hivemind.orchestrator.new_versions import NewVersionWatch
-from hivemind.orchestrator.observer import Observer
-from hivemind.orchestrator.pipeline_schedules import PipelineSchedules
-from hivemind.orchestrator.rewinding import ScheduleRewinder
+from hivemind.orchestrator.nodes import evacuation, features, liveness, mass_loss, rescheduling, unisolated
+from hivemind.orchestrator.nodes.observer import Observer
+from hivemind.orchestrator.placing import placement, rebalancing
+from hivemind.orchestrator.placing.balance_watch import BalanceWatch
+from hivemind.orchestrator.scheduled import jobs, pipelines, previews, runs
+from hivemind.orchestrator.scheduled.backups import BackupWatch
+from hivemind.orchestrator.scheduled.pipeline_schedules import PipelineSchedules
+from hivemind.orchestrator.scheduled.rewinding import ScheduleRewinder
+from hivemind.orchestrator.scheduled.verifications import VerificationWatch
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.preempt import list_preemption_exempt_tasks
-from hivemind.orchestrator.verifications import VerificationWatch
-from hivemind.orchestrator.waits import WaitWatch
-from runtime.supervision.containment import catch_and_report, leave_out_failing
+from hivemind.orchestrator.stacks import undo_copies
+from hivemind.orchestrator.stacks.waits import WaitWatch
+from hivemind.orchestrator.timers import Timers
+from runtime.supervision.error_boundary import catch_and_report, leave_out_failing
 
 INF = float("inf")
 T = TypeVar("T")

@@ -27,15 +27,16 @@ from consensus.outcomes import Refusal
 from consensus.raft.errors import RaftError
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from hivemind.orchestrator import failure_alerts, mass_loss, rescheduling, voters
+from hivemind.orchestrator.alerts import failure_alerts
+from hivemind.orchestrator.apps.cpu_reader import CpuReader
+from hivemind.orchestrator.apps.failed_replicas import add_output_of_run, with_failed_replicas
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.cpu_reader import CpuReader
 from hivemind.orchestrator.deps import Deps
-from hivemind.orchestrator.failed_replicas import add_output_of_run, with_failed_replicas
-from hivemind.orchestrator.observer import Observer
-from hivemind.orchestrator.pinger import Pinger
+from hivemind.orchestrator.nodes import mass_loss, rescheduling, voters
+from hivemind.orchestrator.nodes.observer import Observer
+from hivemind.orchestrator.nodes.pinger import Pinger
 from hivemind.orchestrator.plans import Plans, ReconcilerCall, Stage
-from runtime.supervision.containment import catch_and_report, collect_failed_units, report_error
+from runtime.supervision.error_boundary import catch_and_report, collect_failed_units, report_error
 from runtime.supervision.problems import end_problem, record_problem
 from runtime.supervision.restarts import keep_running
 from runtime.supervision.workers import Workers

@@ -10,7 +10,7 @@ message queue that reconnects automatically. A stream carries bytes in both dire
 - `resumption`: lets calls survive a connection reset.
 - `client`: connects to a peer. `server`: accepts connections, with limits and deadlines.
 - `services`: the handlers that this node has registered.
-- `lost_machines`: closes streams to machines that have lost power.
+- `dead_peers`: closes streams to machines that have lost power.
 - `outbox`: a bounded send queue for one connection.
 - `config`, `metrics`: settings and counters. The errors are in runtime/peers/errors.py.
 
@@ -26,8 +26,8 @@ message queue that reconnects automatically. A stream carries bytes in both dire
 
 - `identity`: the file with a node's key, certificate and shared keys. `trust`: the identity in use.
 - `ca`: the cluster's certificate authority. `names`: the names in certificates.
-- `join`: how a new node gets its certificate. `token`: the join token that it needs. `vouch`: how machines with a
-  shared secret authenticate each other without a token.
+- `join`: how a new node gets its certificate. `token`: the join token that it needs. `shared_secret_auth`: how machines
+  with a shared secret authenticate each other without a token.
 """
 
 from hivemind.peer.channel import PeerChannel

@@ -14,9 +14,9 @@ from hivemind.peer.calls import CallPool, OutgoingCall
 from hivemind.peer.client import Dialler, Resolver, call_at
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import ConnectionLost
+from hivemind.peer.dead_peers import DeadPeerDetector
 from hivemind.peer.identity import Identity
 from hivemind.peer.links import Links
-from hivemind.peer.lost_machines import DeadPeerDetector
 from hivemind.peer.messages import Claim, Request, plain_copy
 from hivemind.peer.metrics import Counters, PeerMetrics
 from hivemind.peer.removal_notices import RemovalNotices

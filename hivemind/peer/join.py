@@ -20,10 +20,10 @@ from hivemind.peer.hello import MAX_VERSION, MIN_VERSION, refusal_error
 from hivemind.peer.messages import IDENTIFY_ONLY, Failure, Hello, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
 from hivemind.peer.names import certificate_name
+from hivemind.peer.shared_secret_auth import NO_CLUSTER_ID, NONCE_BYTES, Vouch, VouchResponse, is_proof
 from hivemind.peer.tls import TlsFailed, TlsRefused, handshake
 from hivemind.peer.tls_stream import HTTP, TlsStream
 from hivemind.peer.token import JoinToken
-from hivemind.peer.vouch import NO_CLUSTER_ID, NONCE_BYTES, Vouch, VouchResponse, is_proof
 from runtime.peers.errors import (
     CertificateInvalid,
     PeerIncompatible,

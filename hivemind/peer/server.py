@@ -13,9 +13,9 @@ import trio
 from hivemind.peer.admission import ConnectionLimiter, LogBudget
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
+from hivemind.peer.dead_peers import DeadPeerDetector
 from hivemind.peer.hello import respond_to_hello
 from hivemind.peer.inbound import InboundCalls, InboundLinks, serve_stream
-from hivemind.peer.lost_machines import DeadPeerDetector
 from hivemind.peer.messages import (
     DUPLICATE,
     IDENTIFY_ONLY,

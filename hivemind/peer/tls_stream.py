@@ -14,7 +14,7 @@ import ssl
 import trio
 
 from runtime.network.bulk import Bytes, Steps, Wait, in_event_loop
-from runtime.network.gathering import wait_for_bytes
+from runtime.network.read_coalescing import wait_for_bytes
 
 _READ_BYTES = 64 * 1024
 _RECORD_BYTES = 17 * 1024

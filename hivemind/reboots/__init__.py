@@ -4,8 +4,8 @@ A run's progress is in the replicated state and the leader drives it, so it surv
 request names the machine's current boot ID, which makes it idempotent.
 
 machine.py  runs on every node: reports the boot ID, and executes the reboot command
-gaps.py     predicts the downtime that rebooting a node would cause
+downtime.py  predicts the downtime that rebooting a node would cause
 stages.py   the state machine of a run: what each stage waits for, and what follows it
-survey.py   queries the nodes about their machines and floating addresses
-keeper.py   the leader's controller, which drives the run and validates requests up front
+node_inspection.py  queries the nodes about their machines and floating addresses
+controller.py  the leader's controller, which drives the run and validates requests up front
 """

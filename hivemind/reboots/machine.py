@@ -13,7 +13,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.queries.reboots import find_running_reboot
+from consensus.queries.nodes.reboots import find_running_reboot
 from consensus.replica.state_machine import StateMachine
 from hivemind.observability import service_manager
 from runtime.container_access import GatewayError

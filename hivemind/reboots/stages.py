@@ -12,13 +12,13 @@ from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.operation import Step
 from consensus.model.reboot import RebootRun, RebootStep
-from consensus.queries.drain import count_available, measure_drain_progress
-from consensus.queries.operations import describe_wait, is_migration_task, list_node_conflicts
-from consensus.queries.reboots import count_complete_copies
-from consensus.queries.volume_groups import find_group, merge_policies
+from consensus.queries.nodes.drain import count_available, measure_drain_progress
+from consensus.queries.nodes.reboots import count_complete_copies
+from consensus.queries.stacks.operations import describe_wait, is_migration_task, list_node_conflicts
+from consensus.queries.volumes.volume_groups import find_group, merge_policies
 from consensus.store.state import State
-from hivemind.orchestrator import global_apps
-from hivemind.reboots.gaps import AddressHolders, can_transfer_vote, explain_quorum_loss, list_downtime
+from hivemind.orchestrator.apps import global_apps
+from hivemind.reboots.downtime import AddressHolders, can_transfer_vote, explain_quorum_loss, list_downtime
 from hivemind.reboots.machine import MachineStatus
 
 _MAX_REASONS = 3

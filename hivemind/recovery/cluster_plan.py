@@ -16,12 +16,12 @@ from consensus.model.mounts import normalize_path
 from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, VolumeEntry, find_time_limit, select_point
 from consensus.model.restore import VolumeRestore
 from consensus.model.stack_contents import StackContents, decode_contents
-from consensus.queries.architectures import warn_of_restore
-from consensus.queries.backup_images import describe_gaps, list_external_images, list_images
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.recovery import find_archived_until_s
-from consensus.queries.restores import find_volume, list_point_volumes
-from consensus.queries.stack_backups import list_captured_volumes, list_stacks, list_workloads
+from consensus.queries.backups.backup_images import describe_gaps, list_external_images, list_images
+from consensus.queries.backups.recovery import find_archived_until_s
+from consensus.queries.backups.restores import find_volume, list_point_volumes
+from consensus.queries.backups.stack_backups import list_captured_volumes, list_stacks, list_workloads
+from consensus.queries.volumes.architectures import warn_of_restore
+from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.replica.snapshot import StateSnapshot
 from consensus.store.state import State
 from consensus.store.tables import list_keys

@@ -12,8 +12,8 @@ from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.backups.images import load_images, reload_images
 from runtime.backups.repository.repository import Repository
-from runtime.registry.collection import is_ready
 from runtime.registry.content import Content
+from runtime.registry.garbage_collection import is_ready
 
 _POLL_INTERVAL_S = 60.0
 

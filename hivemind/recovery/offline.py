@@ -20,7 +20,7 @@ from consensus.replica.failed_entry import FailedEntry
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.renewal import reissue_certificate
 from hivemind.peer.identity import Identity
-from hivemind.recovery.lacks import MissingResource, list_lost_with_nodes
+from hivemind.recovery.missing_resources import MissingResource, list_lost_with_nodes
 from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMissing
 
 

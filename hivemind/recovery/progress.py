@@ -14,7 +14,7 @@ from consensus.model.app import App
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.restore import Restore
-from consensus.queries.restores import explain_restoring, find_newest_restore
+from consensus.queries.backups.restores import explain_restoring, find_newest_restore
 from consensus.store.state import State
 from hivemind.cluster.own_daemon import call_own_daemon
 from runtime.backups.clusters.incarnations import format_time

@@ -16,9 +16,9 @@ from msgspec import Struct
 
 from consensus.model.namespace import qualified
 from consensus.model.recovery_point import PointRetention, RecoveryPoint, list_expired
-from consensus.queries.copy_records import list_live_copies
-from consensus.queries.restores import may_prune
-from consensus.queries.stack_backups import get_stack_backup, is_covered, list_points_in_use, list_workloads
+from consensus.queries.backups.restores import may_prune
+from consensus.queries.backups.stack_backups import get_stack_backup, is_covered, list_points_in_use, list_workloads
+from consensus.queries.volumes.copy_records import list_live_copies
 from consensus.store.state import State
 from hivemind.backups.retention import list_protected
 from runtime.backups.clusters import saved_states

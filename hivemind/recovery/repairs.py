@@ -19,8 +19,8 @@ from msgspec import Struct
 from consensus.raft.offline import StoppedLog, open_stopped
 from consensus.raft.record import REGULAR
 from consensus.replica import snapshot
-from consensus.replica.dropping import DROPPABLE_TABLES, find_key, remove_row
 from consensus.replica.failed_entry import FailedEntry
+from consensus.replica.row_repair import DROPPABLE_TABLES, find_key, remove_row
 from hivemind.recovery.offline import find_raft_dir, replay_entries
 
 _CATCH_UP_NOTE = "the node gets the rest from the others"

@@ -19,12 +19,17 @@ from consensus.replica import snapshot
 from consensus.replica.restoring import restore_image
 from consensus.store.state import State
 from hivemind.interruptible import run_interruptible
-from hivemind.lifecycle import first_steps
-from hivemind.lifecycle.first_steps import StartFromBackup
-from hivemind.lifecycle.founding import Founding, init_cluster
+from hivemind.lifecycle import post_join
+from hivemind.lifecycle.cluster_init import Founding, init_cluster
+from hivemind.lifecycle.post_join import StartFromBackup
 from hivemind.peer.identity import Identity
 from hivemind.recovery import backup_file
-from hivemind.recovery.lacks import MissingResource, list_lost_with_identity, list_lost_with_nodes, list_unreadable
+from hivemind.recovery.missing_resources import (
+    MissingResource,
+    list_lost_with_identity,
+    list_lost_with_nodes,
+    list_unreadable,
+)
 
 
 class RestoreSummary(Struct, frozen=True, kw_only=True):
@@ -115,11 +120,11 @@ def make_cluster(
 def write_node(new: NewCluster, data_dir: Path, *, term: int, labels: dict[str, str]) -> None:
     """Write the new cluster's first node to `data_dir`. Raises StorageMisused or OSError."""
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if isinstance(first_steps.load(data_dir), StartFromBackup):
+    if isinstance(post_join.load(data_dir), StartFromBackup):
         # Clean up after an earlier restore that was interrupted, for example by a full disk. A completed one would have
         # an identity.
         shutil.rmtree(data_dir / "raft", ignore_errors=True)
-    first_steps.save(data_dir, StartFromBackup(new.previous.id, labels))
+    post_join.save(data_dir, StartFromBackup(new.previous.id, labels))
     offline.create_from_snapshot(
         data_dir / "raft", new.identity.node_id, snapshot.encode(new.image), index=new.image.index, term=term
     )

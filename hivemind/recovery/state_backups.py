@@ -14,25 +14,21 @@ from consensus.commands import RecordStateUpload
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import StackBackup
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.queries.stack_backups import (
-    compute_due_s,
-    explain_exposure,
-    is_covered,
-)
-from consensus.replica.attempts import retry_until_committed, try_commands
+from consensus.queries.backups.stack_backups import compute_due_s, explain_exposure, is_covered
+from consensus.replica.background_proposals import retry_until_committed, try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.credentials.sealing import MemberKeys
-from hivemind.recovery import declared
+from hivemind.recovery import user_changes
 from runtime.backups.clusters import saved_states
 from runtime.backups.clusters.incarnations import SAVE_INTERVAL_S, describe_duplicate
 from runtime.backups.clusters.saved_states import Incarnation, Lineage, SavedState
 from runtime.backups.images import prune_images, store_images
 from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.backups.repository.repository import Repository
-from runtime.registry.collection import is_orphaned
 from runtime.registry.content import Content
+from runtime.registry.garbage_collection import is_orphaned
 from runtime.supervision.restarts import keep_running
 from runtime.volumes.backups.store import StoreError
 
@@ -110,12 +106,12 @@ class StateBackups:
         return Lineage.of(self._fsm.state.cluster)
 
     async def _back_up_state_forever(self) -> None:
-        before, self._due_s = declared.select_declared(self._fsm.state), -math.inf
+        before, self._due_s = user_changes.select_declared(self._fsm.state), -math.inf
         while True:
-            now, request = declared.select_declared(self._fsm.state), self._find_request()
+            now, request = user_changes.select_declared(self._fsm.state), self._find_request()
             if exposure := explain_exposure(self._fsm.state):
                 await self._report_pause(exposure, request)
-            elif request or trio.current_time() >= self._due_s or declared.has_changed(before, now):
+            elif request or trio.current_time() >= self._due_s or user_changes.has_changed(before, now):
                 self._due_s = trio.current_time() + SAVE_INTERVAL_S
                 if error := await self._attempt(_STATE, "the cluster state cannot be backed up", self._save_state):
                     self._due_s = -math.inf

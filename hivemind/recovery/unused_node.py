@@ -12,7 +12,7 @@ from pathlib import Path
 from consensus.durable import sync_directory
 from consensus.store.state import State
 from hivemind.cluster import known_peers
-from hivemind.lifecycle import first_steps
+from hivemind.lifecycle import post_join
 from hivemind.recovery import offline
 
 _USER_TABLES = (
@@ -32,7 +32,7 @@ def require_unused(data_dir: Path) -> None:
         if (data_dir / "identity").exists():
             raise ValueError(f"{data_dir} has a node without its log, which may have data: expected an empty directory")
         return
-    if isinstance(first_steps.load(data_dir), first_steps.StartFromBackup):
+    if isinstance(post_join.load(data_dir), post_join.StartFromBackup):
         return  # The node of an earlier restore has never become ready.
     # Work on a copy: a running daemon locks its files, and must not be stopped until it is known to be unused.
     with tempfile.TemporaryDirectory() as folder:
@@ -57,7 +57,7 @@ def set_aside(data_dir: Path) -> None:
     """
     require_unused(data_dir)
     # This order ensures that `require_unused` still accepts the directory after an interruption.
-    names = ("identity", "membership", known_peers.FILE, "raft", first_steps.FILE)
+    names = ("identity", "membership", known_peers.FILE, "raft", post_join.FILE)
     if not (paths := [data_dir / name for name in names if (data_dir / name).exists()]):
         return
     folder = Path(tempfile.mkdtemp(prefix="before-restore-", dir=data_dir))

@@ -11,20 +11,20 @@ from msgspec.structs import replace
 
 from api.deps import Deps
 from api.dispatch.call import Services
-from api.formats.compose import deploy_steps
 from api.http.errors import ApiError, InternalError, Timeout, Unavailable, translate
+from api.stacks import deploy_steps
 from consensus.commands import AdvanceStackDeploy
 from consensus.model.stack_deploy import StackDeploy
-from consensus.queries.stack_deploys import find_open_deploy
-from consensus.replica.attempts import try_command
+from consensus.queries.stacks.stack_deploys import find_open_deploy
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
 from consensus.store.state import State
+from hivemind.orchestrator.apps.failed_replicas import read_last_lines
 from hivemind.orchestrator.deps import LastLines
-from hivemind.orchestrator.failed_replicas import read_last_lines
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
-from hivemind.orchestrator.stack_deploys import Decision, Step, Wait, abandon, decide
+from hivemind.orchestrator.stacks.stack_deploys import Decision, Step, Wait, abandon, decide
 from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()

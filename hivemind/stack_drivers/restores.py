@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Services
 from api.http.errors import Conflict, Timeout, Unavailable, translate, translate_refusal
-from api.restores.calls import make_author_call
+from api.restores.request_identity import make_author_call
 from api.restores.swap import commit_swap, dry_run_swap
 from consensus import clock
 from consensus.commands import AdvanceRestore, AnyCommand, PlaceRestore, PushImage, ReleaseRestore
@@ -20,24 +20,24 @@ from consensus.model.cluster_image import ImageVersion
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.outcomes import Refusal
-from consensus.queries.backup_images import list_external_images
-from consensus.queries.claims import CLAIM_TABLES
-from consensus.queries.restores import map_missing_images
-from consensus.replica.attempts import try_command
+from consensus.queries.backups.backup_images import list_external_images
+from consensus.queries.backups.restores import map_missing_images
+from consensus.queries.stacks.claims import CLAIM_TABLES
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
-from hivemind.orchestrator.restore_forecast import forecast
-from hivemind.orchestrator.restores import STOP_LIMIT_S, Decision, Step, decide, fail, postpone
-from hivemind.orchestrator.stack_deploys import Wait
+from hivemind.orchestrator.stacks.restore_forecast import forecast
+from hivemind.orchestrator.stacks.restores import STOP_LIMIT_S, Decision, Step, decide, fail, postpone
+from hivemind.orchestrator.stacks.stack_deploys import Wait
 from hivemind.stack_drivers.deploys import RETRY_S, run_decision_loop
 from runtime.backups.images import reload_images
 from runtime.container_access import GatewayError
 from runtime.images.node import ENSURE
-from runtime.registry.collection import COPIES
+from runtime.registry.garbage_collection import COPIES
 from runtime.supervision.workers import Workers
 from runtime.tasks.image_pulls import ImageRequest
 from runtime.volumes.backups.store import StoreError

@@ -10,5 +10,5 @@ readable.py       human-readable sizes, times and ports
 remarks.py        remarks and warnings on standard error, and exit codes
 table.py          text in columns, aligned by the width of characters in terminals
 terminal_text.py  keeps the text of charts, logs and other users from controlling the terminal
-survival.py       prints what stops if a node fails
+failure_impact.py  prints what stops if a node fails
 """

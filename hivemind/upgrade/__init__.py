@@ -4,7 +4,7 @@ The source, not the leader, drives the upgrade and stores its record. It is the 
 cluster's feature level may be too low for new rows in the replicated state. `hivemind/installation` upgrades each
 individual machine.
 
-survey.py    queries all nodes for their installed version
+inventory.py  queries all nodes for their installed version
 plan.py      decides which version is newest, what blocks an upgrade, and which node is next; no I/O
 commands.py  builds the shell commands for nodes that must be upgraded manually; no I/O
 rollout.py   upgrades the nodes one at a time

@@ -14,7 +14,7 @@ from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.model.node import format_node_ids
 from consensus.model.operation import Step
-from consensus.queries.operations import list_node_conflicts
+from consensus.queries.stacks.operations import list_node_conflicts
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, MAX_SWAP_DURATION_S, Swap, SwapRequest, SwapState
 from hivemind.upgrade import plan
 from hivemind.upgrade.plan import ClusterInventory

@@ -29,17 +29,17 @@ from consensus.encoding.timestamp import format_utc
 from consensus.log.errors import ConsensusError, Unavailable
 from consensus.model.operation import Activity, Step
 from consensus.raft import RaftNode
+from consensus.replica.operation_lock import TurnRefused, hold_operation_lock, make_operation
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from consensus.replica.turns import TurnRefused, hold_operation_lock, make_operation
 from hivemind.upgrade import plan
 from hivemind.upgrade.commands import make_install_command
+from hivemind.upgrade.inventory import fetch_cluster_inventory
 from hivemind.upgrade.plan import ClusterInventory
 from hivemind.upgrade.record import UpgradeStore
 from hivemind.upgrade.rollout import Rollout, conclude_upgrade, end_upgrade
-from hivemind.upgrade.survey import fetch_cluster_inventory
 from runtime.peers.nodes import Nodes
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 
 log = structlog.get_logger()
 

@@ -12,6 +12,6 @@ gateways     pings the routers to detect a lost uplink
 handover     gracefully moves an address away from a node that is still running
 connections  lets open connections finish on the former holder
 takeover     resets the open connections of a holder that has died
-remains      cleans up after a previous daemon
+cleanup      cleans up after a previous daemon
 kernel       reads and changes the machine's IP addresses
 """

@@ -18,18 +18,18 @@ from msgspec.structs import replace
 
 from consensus.model.address import FloatingAddress
 from consensus.model.node import Node, NodeStatus
-from consensus.queries.addresses import is_preferred_holder, list_candidates
-from consensus.queries.domains import has_domains
+from consensus.queries.network.addresses import is_preferred_holder, list_candidates
+from consensus.queries.network.domains import has_domains
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.addresses import connections, kernel, probe
+from runtime.addresses.cleanup import release, remove_all
 from runtime.addresses.controls import Controls, Record
 from runtime.addresses.gateways import GatewayWatch
 from runtime.addresses.handover import TAKEOVER_S, Handover
 from runtime.addresses.keepalived import Keepalived, KeepalivedError, check_program, find_program
 from runtime.addresses.kernel import OwnAddress
 from runtime.addresses.listeners import AddressChanges
-from runtime.addresses.remains import release, remove_all
 from runtime.addresses.services import (
     ADDRESS_FORWARD,
     ADDRESS_MEET,

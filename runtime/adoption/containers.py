@@ -13,7 +13,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.adoption import AdoptedContainer
-from runtime.adoption.survey import SERVICE_LABEL
+from runtime.adoption.inventory import SERVICE_LABEL
 from runtime.engine.base import Engine
 from runtime.engine.errors import ContainerNotFound, EngineError, EngineUnavailable
 

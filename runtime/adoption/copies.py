@@ -19,13 +19,13 @@ from consensus.model.adoption import AdoptedVolume
 from consensus.model.copy_record import is_pooled
 from consensus.model.quantity import size_text
 from runtime.node import disks
-from runtime.volumes.folder_entries import describe_file
-from runtime.volumes.folder_plan import Entry
-from runtime.volumes.folder_stores import StoreFinder
-from runtime.volumes.folder_sync import VolumeFiles
+from runtime.volumes.copying.tree_copy import TreeCopy
 from runtime.volumes.sizes import count_allocated
-from runtime.volumes.sync_base import write_base
-from runtime.volumes.tree_copy import TreeCopy
+from runtime.volumes.sync.folder_entries import describe_file
+from runtime.volumes.sync.folder_plan import Entry
+from runtime.volumes.sync.folder_stores import StoreFinder
+from runtime.volumes.sync.folder_sync import VolumeFiles
+from runtime.volumes.sync.sync_base import write_base
 
 _STEPS_PER_CHECK = 1000
 _BYTES_PER_CHECK = 8 << 20

@@ -14,7 +14,7 @@ import tarfile
 import trio
 
 from consensus.model.data_paths import is_within
-from runtime.adoption.survey import ProjectContainer
+from runtime.adoption.inventory import ProjectContainer
 from runtime.engine.base import Engine
 from runtime.engine.errors import NoSuchFile
 

@@ -29,26 +29,26 @@ from consensus.model.copy_record import is_pooled
 from consensus.model.image import pinned
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.outcomes import Refusal
-from consensus.queries.adoptions import is_abandoned, list_adopting_deploys, may_restart_project
-from consensus.queries.restores import find_volume_key
-from consensus.replica.attempts import RETRY_S, retry_until_committed, try_command
+from consensus.queries.backups.restores import find_volume_key
+from consensus.queries.stacks.adoptions import is_abandoned, list_adopting_deploys, may_restart_project
+from consensus.replica.background_proposals import RETRY_S, retry_until_committed, try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.adoption.containers import restore_project, stop_project
 from runtime.adoption.copies import ProjectCopy, require_disk_space
+from runtime.adoption.inventory import ProjectContainer, list_containers
 from runtime.adoption.journals import advise_database_move, find_unmounted_journal
-from runtime.adoption.survey import ProjectContainer, list_containers
 from runtime.engine.base import Engine, PullPolicy
 from runtime.engine.errors import EngineError, EngineUnavailable
-from runtime.supervision.containment import explain, report_error
+from runtime.supervision.error_boundary import explain, report_error
 from runtime.supervision.workers import Work, Workers
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
+from runtime.volumes.copying.pool_moves import is_worth_another_pass
+from runtime.volumes.copying.tree_copy import QUIET_S
 from runtime.volumes.data import VolumeData
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
-from runtime.volumes.pool_moves import is_worth_another_pass
 from runtime.volumes.results import VolumeError
-from runtime.volumes.tree_copy import QUIET_S
 
 log = structlog.get_logger()
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from consensus.model.backup_policy import CheckReport
 from consensus.model.recovery_point import POINT_ID
-from consensus.queries.backup_checks import abbreviate
+from consensus.queries.backups.backup_checks import abbreviate
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.findings import Findings
 from runtime.backups.repository.manifests import Manifests

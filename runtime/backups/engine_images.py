@@ -20,8 +20,8 @@ from consensus.model.architecture import architecture
 from consensus.model.image import digest_in, repository
 from consensus.model.node import NodeFacts
 from consensus.model.recovery_point import RecoveryPoint, SavedImage
-from consensus.queries.backup_images import advise_other_image
-from consensus.queries.restores import find_newest_restore, find_open_restore
+from consensus.queries.backups.backup_images import advise_other_image
+from consensus.queries.backups.restores import find_newest_restore, find_open_restore
 from consensus.store.state import State
 from runtime.backups.image_archives import (
     LayersMissing,
@@ -43,7 +43,7 @@ from runtime.images.needs import reference
 from runtime.images.records import ImageRecords
 from runtime.peers.nodes import Nodes, Service
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, Listener
-from runtime.volumes.archive import ArchiveError
+from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.store import StoreError
 

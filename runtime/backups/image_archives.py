@@ -26,7 +26,7 @@ from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.names import name_blob
 from runtime.registry.manifests import MAX_BYTES
 from runtime.tar_headers import BoundedMember
-from runtime.volumes.archive import CHUNK_BYTES, ArchiveError, PeekableReader, translate_archive_errors
+from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, PeekableReader, translate_archive_errors
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 MANIFEST = "manifest.json"

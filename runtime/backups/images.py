@@ -13,15 +13,15 @@ import trio
 
 from consensus.commands import Holders, ReportImageHolders
 from consensus.model.cluster_image import ImageVersion
-from consensus.replica.attempts import retry_until_committed
+from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.repository import Repository
-from runtime.registry.collection import is_orphaned
+from runtime.registry.blob_readers import BlobUnavailable
 from runtime.registry.content import Content
 from runtime.registry.digests import BlobError
-from runtime.registry.reading import BlobUnavailable
+from runtime.registry.garbage_collection import is_orphaned
 from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from consensus.log.features import RESTIC_FORMAT
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.queries.stack_backups import NO_POLICY
+from consensus.queries.backups.stack_backups import NO_POLICY
 from consensus.store.state import State
 from runtime.backups.repository.repository import Repository, open_repository
 from runtime.user_urls import UserUrls

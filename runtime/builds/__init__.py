@@ -2,8 +2,8 @@
 
 node      builds on this node's engine, one image at a time
 gateway   runs a build on any node; `stream` implements both ends of a remote build
-places    pure: chooses the node that builds an image
-shares    pure: the CPU and memory limits of build steps
+placement  pure: chooses the node that builds an image
+step_limits  pure: the CPU and memory limits of build steps
 base_images  pure: parses a Dockerfile for the images that it builds on
 base_pulls  pulls the base images that the engine's builder cannot fetch itself
 ignore_rules pure: which paths .dockerignore excludes from a build context

@@ -14,7 +14,7 @@ from consensus.model.cluster_image import tagged
 from consensus.store.state import State
 from runtime.builds.base_images import base_images, explain_forbidden_dockerfile, find_base_platforms
 from runtime.builds.node import NodeBuilder
-from runtime.builds.places import choose_build_node, choose_platform
+from runtime.builds.placement import choose_build_node, choose_platform
 from runtime.builds.staging import staged
 from runtime.builds.stream import BUILD, SUBMIT
 from runtime.container_access import EngineRefusal

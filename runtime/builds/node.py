@@ -25,7 +25,7 @@ from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest
 from runtime.engine.registry_login import RegistryLogins
 from runtime.node.conditions import NodeConditions
 from runtime.registry.content import Content, ImageRefused
-from runtime.registry.door import RegistryListener
+from runtime.registry.listener import RegistryListener
 from runtime.registry.paths import parse_repository_path, to_engine_name
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, ImageRetention
 

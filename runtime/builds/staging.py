@@ -20,10 +20,10 @@ import trio
 from runtime.builds.added_dockerfile import is_added_dockerfile
 from runtime.container_access import GatewayError
 from runtime.engine.docker.context_files import ContextFiles, IrregularArchive
+from runtime.registry.blob_readers import LocalFile
+from runtime.registry.blob_upload import write_all
 from runtime.registry.blobs import Blobs
 from runtime.registry.digests import BlobError
-from runtime.registry.incoming import write_all
-from runtime.registry.reading import LocalFile
 from runtime.tar_headers import BoundedMember
 
 _MAX_TEXT_BYTES = 1 << 20

@@ -13,10 +13,10 @@ import trio
 from runtime.container_access import GatewayError
 from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.peers.channel import PeerStream
+from runtime.peers.chunks import ReceivedChunks, next_chunk, send_chunks
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame
 from runtime.peers.nodes import Nodes, StreamingService
-from runtime.peers.pieces import ReceivedChunks, next_chunk, send_chunks
 from runtime.peers.responses import GATEWAY_ERRORS, Response
 from runtime.waiting import wait_first
 

@@ -25,7 +25,7 @@ from runtime.data_mounts.plan import NOTHING_DELIVERED, DataFile, DataVersion, D
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec
 from runtime.engine.process.command import user_ids
-from runtime.supervision.containment import report_error
+from runtime.supervision.error_boundary import report_error
 from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()

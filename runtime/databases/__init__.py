@@ -6,30 +6,30 @@ keeps a replica of its volume. "Pure" modules do no I/O.
 services      handles the requests from the API and from a writer
 node          wires up the modules below, and reacts to changes of the cluster state
 versions      prevents an image from starting on the data of another major version
-helpers       runs helper containers from the database's image, next to its replica
+helper_containers  runs helper containers from the database's image, next to its replica
 
 On the server's node:
 
-watch         supervises one running server
+supervisor    supervises one running server
 session       a `psql` session in the server's container
 server        queries and configures the server; `settings` (pure) renders its configuration files
 preconditions pure: the settings that replication and archiving require; `layout` checks the data directory
 postmaster    inspects the server's processes and files without logging in
 positions     pure: WAL positions and WAL file names
-confirmation  keeps a mirror as the synchronous standby, and keeps the cluster's record of that accurate
-fallback      withdraws that record and unblocks commits while `confirmation` cannot run
+sync_replication  keeps a mirror as the synchronous standby, and keeps the cluster's record of that accurate
+fallback      withdraws that record and unblocks commits while `sync_replication` cannot run
 commit_alerts alerts on blocked or unreplicated commits; `waiters` measures how long commits are blocked
 archiving     runs an archiver for each backup schedule, and raises the archive alerts
 archiver      uploads the WAL to the target of one backup schedule
 repository_archive.py  the WAL archive in the backup repository
 archive       reads and writes the WAL archive in a target; `catalog` (pure) computes the restorable times
 verification  reads an archive back, and marks the damaged objects
-survey        lists all archives of a database; `histories` (pure) chooses the WAL history to restore from
+archive_inventory  lists all archives of a database; `histories` (pure) chooses the WAL history to restore from
 restore       point-in-time recovery into a new volume; `restore_losses` reports what a restore discards
 point_replay  replays the archived WAL on top of a recovery point, when a stack is restored
 upgrade       runs the stages of a major upgrade; `first_start` decides whether to roll it back
 conversion    builds a volume for another major version; upgrade_losses.sql finds what is not carried over
-rehearsal     test-starts the service's own container on a copy of its data
+dry_run       test-starts the service's own container on a copy of its data
 workbench     runs the steps of restores and conversions, which workbench.sh implements
 
 On a mirror:

@@ -16,8 +16,9 @@ import trio
 
 from consensus.model.backup import BackupSchedule
 from runtime.databases.catalog import Base, BaseFacts, Catalog, Chunk, Damage, Entry, History, parse_damage, parse_entry
-from runtime.volumes import browsing, sealing
-from runtime.volumes.archive import ArchiveError
+from runtime.volumes import browsing
+from runtime.volumes.archives import sealing
+from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.names import BackupName, parse_name
 from runtime.volumes.backups.store import BackupStore, StoreError

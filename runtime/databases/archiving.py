@@ -25,12 +25,12 @@ from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.database import DataFacts
 from consensus.model.namespace import format_for_command, short
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import list_archiving_schedules
-from consensus.queries.owners import explain_stop
-from consensus.queries.stack_backups import archives_wal, get_stack_backup
-from consensus.queries.volume_groups import is_in_pool
-from consensus.replica.attempts import try_command
+from consensus.queries.backups.stack_backups import archives_wal, get_stack_backup
+from consensus.queries.security.owners import explain_stop
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.databases import list_archiving_schedules
+from consensus.queries.volumes.volume_groups import is_in_pool
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.databases import archiver

@@ -14,11 +14,11 @@ from consensus.log.features import OBSERVED_DATABASES
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.namespace import short
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.queries.databases import find_synchronous_node
-from consensus.queries.volume_groups import count_copies
-from consensus.replica.attempts import try_command
-from runtime.databases.confirmation import RecordDeps, must_wait_for_standby
+from consensus.queries.volumes.databases import find_synchronous_node
+from consensus.queries.volumes.volume_groups import count_copies
+from consensus.replica.background_proposals import try_command
 from runtime.databases.services import ServerStatus
+from runtime.databases.sync_replication import RecordDeps, must_wait_for_standby
 
 BLOCKED_S = 8.0
 """How long a commit may be blocked before an alert. Dropping an unreachable standby takes less time."""

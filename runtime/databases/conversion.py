@@ -25,9 +25,9 @@ from msgspec.structs import replace
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import DataFacts, ServerImage
 from consensus.model.namespace import short
-from consensus.queries.databases import apply_server_image, find_data_mount
+from consensus.queries.volumes.databases import apply_server_image, find_data_mount
+from runtime.databases.dry_run import DryRuns, StartFailed
 from runtime.databases.first_start import read_copy_digest
-from runtime.databases.rehearsal import DryRuns, StartFailed
 from runtime.databases.versions import locate_in_volume
 from runtime.databases.workbench import ROOT, Workbench, WorkContainer, locate, mount_copy
 from runtime.volumes.data import VolumeData

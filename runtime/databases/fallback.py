@@ -1,7 +1,7 @@
 """Turn off synchronous replication for a PostgreSQL server that the daemon cannot supervise.
 
-This applies when the server accepts clients but `Confirmation`, the standby controller, cannot run for it. Nothing then
-checks the server's settings or reconnects its WAL receiver. The order is the same as in that controller: first the
+This applies when the server accepts clients but `SyncReplication`, the standby controller, cannot run for it. Nothing
+then checks the server's settings or reconnects its WAL receiver. The order is the same as in that controller: first the
 cluster removes its record of the confirmed standby, and only then do commits stop waiting. Neither step needs a SQL
 login.
 """
@@ -18,10 +18,10 @@ from msgspec.structs import replace
 
 from consensus.commands import OpenWalStream, UnconfirmWalStream
 from consensus.log.features import OBSERVED_DATABASES
-from consensus.replica.attempts import try_command
-from runtime.databases.confirmation import STALL_S, RecordDeps, may_commit_without_record, must_wait_for_standby
+from consensus.replica.background_proposals import try_command
 from runtime.databases.postmaster import ObservedServer
 from runtime.databases.services import ServerStatus
+from runtime.databases.sync_replication import STALL_S, RecordDeps, may_commit_without_record, must_wait_for_standby
 from runtime.databases.waiters import WaitingCommits
 
 log = structlog.get_logger()
@@ -30,8 +30,8 @@ LOGIN_TIMEOUT_S = 20.0
 """How long a SQL login may take while no commit is blocked, e.g. after a daemon restart on a busy machine."""
 
 Cause = Literal["connecting", "failed", "unfit"]
-"""Why `Confirmation` is not running: a login is in progress, the last attempt failed, or the server is unsuitable for
-synchronous replication.
+"""Why `SyncReplication` is not running: a login is in progress, the last attempt failed, or the server is unsuitable
+for synchronous replication.
 """
 
 
@@ -43,9 +43,9 @@ class ServerProcess(Protocol):
 
 
 class Fallback:
-    """Turns off synchronous replication, when necessary, while no `Confirmation` is running.
+    """Turns off synchronous replication, when necessary, while no `SyncReplication` is running.
 
-    An instance lives from the end of one `Confirmation` to the start of the next, and must not act concurrently with
+    An instance lives from the end of one `SyncReplication` to the start of the next, and must not act concurrently with
     either.
 
     Attributes:

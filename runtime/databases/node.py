@@ -17,17 +17,17 @@ from msgspec.structs import replace
 
 from consensus.model.backup import BackupSchedule
 from consensus.model.task import Task, TaskState
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import find_stream, list_volume_databases
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.databases import find_stream, list_volume_databases
 from consensus.replica.state_machine import WrittenRows
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime.data_mounts.delivery import DataDelivery
 from runtime.databases.archiver import Archiver
 from runtime.databases.conversion import Converter
-from runtime.databases.helpers import HelperContainers
+from runtime.databases.dry_run import DryRuns
+from runtime.databases.helper_containers import HelperContainers
 from runtime.databases.receivers import WalReceivers
-from runtime.databases.rehearsal import DryRuns
 from runtime.databases.restore import Restorer
 from runtime.databases.restore_losses import list_losses
 from runtime.databases.server import WalClockReading
@@ -43,14 +43,14 @@ from runtime.databases.services import (
     ServerStatus,
 )
 from runtime.databases.session import open_session
+from runtime.databases.supervisor import ServerSupervisor, SupervisorDeps
 from runtime.databases.upgrade import Upgrader
 from runtime.databases.verification import CheckBackup, verify_archive
-from runtime.databases.watch import ServerSupervisor, SupervisorDeps
 from runtime.databases.workbench import Workbench
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.data import VolumeData
 from runtime.volumes.mirrors.store import MirrorStore
-from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()

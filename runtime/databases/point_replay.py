@@ -15,11 +15,11 @@ from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from runtime.backups.repository.repository import Repository
 from runtime.databases.archive import ObjectDamaged
+from runtime.databases.archive_inventory import Source, format_second
 from runtime.databases.catalog import Catalog, Chain, Chunk
 from runtime.databases.histories import SLACK_S
 from runtime.databases.repository_archive import RepositoryArchive
 from runtime.databases.restore import AttemptFailed, fetch_wal, recover
-from runtime.databases.survey import Source, format_second
 from runtime.databases.workbench import Workbench
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import DatabaseFailed

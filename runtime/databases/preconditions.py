@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from msgspec import Struct
 
-from consensus.model.server_options import forbids_slots, is_off, is_zero, read_options
+from consensus.model.postgres_options import forbids_slots, is_off, is_zero, read_options
 from runtime.databases.settings import PREFIX
 
 STANDBYS = "synchronous_standby_names"

@@ -30,21 +30,21 @@ from consensus import durable
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import WalStream
 from consensus.model.namespace import short
-from consensus.queries.databases import find_data_group, find_stream, list_volume_databases
+from consensus.queries.volumes.databases import find_data_group, find_stream, list_volume_databases
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime.databases import replay
-from runtime.databases.confirmation import name_standby
-from runtime.databases.helpers import HelperContainers
+from runtime.databases.helper_containers import HelperContainers
 from runtime.databases.positions import locate_segment
 from runtime.databases.server import STREAM_SLOTS
 from runtime.databases.services import ReceiveRequest, TrimRequest
 from runtime.databases.session import describe_first_error
 from runtime.databases.settings import ROLE
+from runtime.databases.sync_replication import name_standby
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.engine.errors import EngineError
 from runtime.trees import remove_tree
-from runtime.volumes.mirrors.stamps import measure_age, read_stamp
+from runtime.volumes.mirrors.lag_clock import measure_age, read_stamp
 from runtime.volumes.mirrors.store import HeldRound, MirrorStore
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable

@@ -22,16 +22,11 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.database import DataFacts, ServerImage
 from consensus.model.namespace import format_for_command, short
 from consensus.model.quantity import size_text
-from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
-from consensus.queries.databases import apply_server_image, list_readable_archives, read_server_image
+from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
+from consensus.queries.volumes.databases import apply_server_image, list_readable_archives, read_server_image
 from consensus.store.state import State
 from runtime.databases.archive import ObjectDamaged, OpenArchive
-from runtime.databases.archiver import Archiver
-from runtime.databases.catalog import BaseFacts, Chain, Chunk
-from runtime.databases.histories import SLACK_S, HistoryChoice, Span, choose_history
-from runtime.databases.positions import format_history, format_position, name_history, name_segment
-from runtime.databases.services import Ranges, Restored, RestoreRequest, TimeRange
-from runtime.databases.survey import (
+from runtime.databases.archive_inventory import (
     ArchiveInspector,
     ArchiveInventory,
     Source,
@@ -40,6 +35,11 @@ from runtime.databases.survey import (
     format_second,
     list_problems,
 )
+from runtime.databases.archiver import Archiver
+from runtime.databases.catalog import BaseFacts, Chain, Chunk
+from runtime.databases.histories import SLACK_S, HistoryChoice, Span, choose_history
+from runtime.databases.positions import format_history, format_position, name_history, name_segment
+from runtime.databases.services import Ranges, Restored, RestoreRequest, TimeRange
 from runtime.databases.workbench import ROOT, Workbench, locate
 from runtime.node import disks
 from runtime.volumes.backups.store import StoreError

@@ -24,10 +24,10 @@ from consensus.model.namespace import format_for_command, short
 from consensus.model.quantity import duration_text, size_text
 from consensus.model.task import Task
 from consensus.outcomes import Refusal
-from consensus.queries.copy_records import list_active_users
-from consensus.queries.endings import is_stopped
-from consensus.queries.undo import get_undo_s
-from consensus.replica.attempts import RETRY_S, retry_until_committed
+from consensus.queries.apps.dependencies import is_stopped
+from consensus.queries.backups.undo import get_undo_s
+from consensus.queries.volumes.copy_records import list_active_users
+from consensus.replica.background_proposals import RETRY_S, retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.databases import first_start

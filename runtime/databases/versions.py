@@ -16,11 +16,11 @@ import trio
 from consensus.model.added_database import find_added_volume
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
-from consensus.queries.databases import describe_other_major
+from consensus.queries.volumes.databases import describe_other_major
 from runtime.engine.base import ImageRef
 from runtime.engine.errors import InvalidSpec
 from runtime.volumes import browsing
-from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.results import VolumeError
 
 _MAX_DEPTH = 3

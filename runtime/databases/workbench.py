@@ -17,7 +17,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from runtime.databases.helpers import HelperContainers
+from runtime.databases.helper_containers import HelperContainers
 from runtime.engine.base import ContainerSpec, Engine, Mount
 from runtime.engine.errors import EngineError
 from runtime.trees import remove_tree

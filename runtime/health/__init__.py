@@ -2,7 +2,7 @@
 
 plan       derives what to probe, and how to evaluate the results, from the checks and a container (no I/O)
 tracker    derives a container's health from the results of one check (no I/O)
-checkup    decides which checks are due, and combines all their results into one health (no I/O)
+aggregation  decides which checks are due, and combines all their results into one health (no I/O)
 probes     runs one probe or action: a command, an HTTP or gRPC request, or a TCP connection
 grpc_health  the messages of the gRPC health service (no I/O)
 port_verdict  decides whether a container listens on its routed or published ports, or on the wrong port (no I/O)

@@ -16,9 +16,9 @@ from msgspec import Struct
 from consensus.model.findings import FindingKind, TaskFinding
 from consensus.model.published_port import number_ranges
 from consensus.model.task import Health
-from consensus.queries.expected_ports import ExpectedPorts
+from consensus.queries.apps.expected_ports import ExpectedPorts
 from runtime.engine.base import ImageRef
-from runtime.health.checkup import Verdict
+from runtime.health.aggregation import Verdict
 from runtime.health.port_verdict import describe_closed
 
 POSTGRES_PORT = 5432

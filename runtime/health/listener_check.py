@@ -8,7 +8,7 @@ import trio
 
 from runtime.engine.base import ContainerState
 from runtime.health import postgres_ping, sockets
-from runtime.health.checkup import Verdict
+from runtime.health.aggregation import Verdict
 from runtime.health.inferred_ports import Listening, PortWait
 
 _MAX_PAUSE_S = 15.0

@@ -9,7 +9,7 @@ import trio
 
 from runtime.engine.base import ContainerState
 from runtime.health import sockets
-from runtime.health.checkup import Verdict
+from runtime.health.aggregation import Verdict
 from runtime.health.port_verdict import LISTENS, PortEvaluator, PortTarget, SocketSnapshot
 
 _PORTS_AT_ONCE = 16

@@ -19,8 +19,8 @@ from msgspec import Struct
 from consensus.model.findings import FindingKind, TaskFinding
 from consensus.model.published_port import number_ranges
 from consensus.model.task import Health
-from consensus.queries.awaited_ports import AwaitedPorts
-from runtime.health.checkup import READY_WITHIN_S, Verdict
+from consensus.queries.apps.awaited_ports import AwaitedPorts
+from runtime.health.aggregation import READY_WITHIN_S, Verdict
 
 SETTLED_AFTER_S = 20.0
 _SILENT_AFTER_S = 10.0

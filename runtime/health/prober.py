@@ -10,14 +10,14 @@ import trio
 from consensus.model.task import Health
 from runtime.container_access import HealthRecord, HealthReport
 from runtime.engine.base import ContainerState, Engine
-from runtime.health.checkup import HISTORY_LENGTH, CheckName, HealthAggregator, Verdict
+from runtime.health.aggregation import HISTORY_LENGTH, CheckName, HealthAggregator, Verdict
 from runtime.health.inferred_ports import Listening, PortWait
 from runtime.health.listener_check import watch_listeners
 from runtime.health.plan import Checks
 from runtime.health.port_check import check_ports
 from runtime.health.port_verdict import PortTarget
 from runtime.health.probes import ProbeResult, Probes
-from runtime.supervision.containment import explain, report_error
+from runtime.supervision.error_boundary import explain, report_error
 from runtime.supervision.restarts import keep_running
 
 NO_CHECK = "running; no health check is set"

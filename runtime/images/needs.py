@@ -13,8 +13,8 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.image import digest_in, pinned, repository, tag_for_digest
 from consensus.model.image_pin import images_of
 from consensus.model.job import JobSpec
-from consensus.queries.stack_deploys import list_retained_specs
-from consensus.queries.volume_groups import list_group_tasks
+from consensus.queries.stacks.stack_deploys import list_retained_specs
+from consensus.queries.volumes.volume_groups import list_group_tasks
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime.engine.base import StoredImage

@@ -20,7 +20,7 @@ port_groups      the mesh's port groups; `group_sockets` keeps them open, and `g
 open_files       the share of the daemon's file descriptors that ports may use
 pacing           splits long work into steps that do not block the event loop
 reply_source     pure: lets a UDP proxy reply from the address that the client sent to
-bulk             bulk transfers in threads; `gathering` coalesces their reads into large chunks
+bulk             bulk transfers in threads; `read_coalescing` coalesces their reads into large chunks
 send_queue       how much unsent bulk data the kernel holds
 dial             connects to a replica on this node or, through a peer stream, on another node
 pings            pings other machines to see whether they are up; `packets` (pure) encodes for raw sockets

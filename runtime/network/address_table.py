@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from consensus.model.network import Network, in_ranges
 from consensus.model.service import Service, Strategy
-from consensus.queries.endpoints import has_stable_address, list_receivers
+from consensus.queries.network.endpoints import has_stable_address, list_receivers
 from consensus.steps import Steps
 from consensus.store.state import State
 from runtime.network.route_table import list_affected_services
 from runtime.network.routes import Backend, Route, backend_of, balancing_policy
 from runtime.network.weights import weights_of
-from runtime.supervision.containment import UnitErrorBoundary
+from runtime.supervision.error_boundary import UnitErrorBoundary
 
 SAME_PORT = 0
 """The backend port that means "the same port that the client connected to"."""

@@ -17,7 +17,7 @@ from consensus.model.published_port import ALL_IPV4, PublishedPort, check_host_a
 from consensus.model.service import Service, ServicePort
 from consensus.steps import Steps, split_work
 from runtime.network.frontends import Frontend, PortGroup, ServiceAddress, SinglePort
-from runtime.supervision.containment import report_error
+from runtime.supervision.error_boundary import report_error
 
 MIN_GROUP_PORTS = 32
 """The minimum size of a port group. Fewer ports remain single frontends, each balanced separately."""

@@ -17,7 +17,7 @@ import trio
 from consensus.commands import ReportPorts
 from consensus.model.node import HostPort, Node
 from consensus.model.published_port import PublishedPort
-from consensus.replica.attempts import retry_until_committed
+from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.network.host_ports import PROC, ephemeral_ports, ports_listened_on

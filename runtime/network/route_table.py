@@ -12,7 +12,7 @@ from itertools import chain
 from consensus.steps import Steps, run_steps, split_work
 from consensus.store.state import State
 from runtime.network.routes import Frontend, Route, ServiceRouter, restrict_to_node
-from runtime.supervision.containment import UnitErrorBoundary
+from runtime.supervision.error_boundary import UnitErrorBoundary
 
 _INPUT_TABLES = (
     "tasks",

@@ -14,7 +14,7 @@ from consensus.model.app import App
 from consensus.model.quantity import duration_s
 from consensus.model.service import GivenEndpoint, Service, ServicePort, Strategy
 from consensus.model.task import Task
-from consensus.queries.endpoints import is_endpoint
+from consensus.queries.network.endpoints import is_endpoint
 from consensus.steps import Steps, run_steps, split_work
 from consensus.store.state import State
 from runtime.network.frontends import Frontend as Frontend

@@ -15,7 +15,7 @@ from runtime.network.balancer import Balancer
 from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.pump import SocketBytes, pump
 from runtime.network.routes import Backend, Frontend, ServiceAddress
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()

@@ -18,7 +18,7 @@ from runtime.network.datagrams import DATAGRAM_BYTES, exchange
 from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.routes import Frontend
 from runtime.network.tcp_port import BackendMapper, PolicyPredicate
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 
 log = structlog.get_logger()
 

@@ -1,6 +1,6 @@
 """Monitors this node's machine, and reports its state to the cluster.
 
-vitals       samples CPU, memory and disk usage for gossip and a short history; `node_vitals`: one sample
+resource_sampler  samples CPU, memory and disk usage for gossip and a short history; `resource_sample`: one sample
 disks        detects full disks
 oom_kills    detects processes killed because the node, or all containers together, ran out of memory
 devices      finds GPUs and other devices in CDI files

@@ -8,7 +8,7 @@ import trio
 
 from consensus.commands import AnyCommand
 from consensus.model.node import Node
-from consensus.replica.attempts import try_command
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff

@@ -16,7 +16,7 @@ from runtime.pipelines.tools import StepFailed, Tools
 class StackDeployer(Protocol):
     """Deploys stacks from git checkouts. Both methods raise StepFailed.
 
-    Implemented by `hivemind.node.stack_deploys.StackDeploys`.
+    Implemented by `hivemind.node.git.stack_deploys.StackDeploys`.
     """
 
     def check_owner(self, pipeline: Pipeline, run: PipelineRun) -> None: ...

@@ -21,7 +21,7 @@ from runtime.pipelines.deploy_keys import is_private_key
 from runtime.pipelines.logs import RunLogs
 from runtime.pipelines.notice import Notice
 from runtime.pipelines.poster import NotTaken, Poster
-from runtime.supervision.containment import report_error
+from runtime.supervision.error_boundary import report_error
 
 log = structlog.get_logger()
 

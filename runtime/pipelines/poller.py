@@ -25,7 +25,7 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, is_commit_id
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.outcomes import Refusal
-from consensus.replica.attempts import try_command
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -33,7 +33,7 @@ from runtime.peers.nodes import NOTHING, Service
 from runtime.pipelines.checkout import Repository
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.tools import Tools, repository_of
-from runtime.supervision.containment import catch_and_report, report_error
+from runtime.supervision.error_boundary import catch_and_report, report_error
 from runtime.supervision.problems import end_problem, record_problem
 
 log = structlog.get_logger()

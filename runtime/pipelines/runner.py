@@ -17,7 +17,7 @@ import trio
 from consensus.commands import AnyCommand, EndPipelineRun
 from consensus.model.pipeline_run import PipelineRun
 from consensus.outcomes import Refusal
-from consensus.replica.attempts import retry_until_committed
+from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
@@ -28,7 +28,7 @@ from runtime.pipelines.deploying import StackDeployer
 from runtime.pipelines.execution import Execution
 from runtime.pipelines.notifier import Notifier
 from runtime.pipelines.tools import StepFailed, Tools
-from runtime.supervision.containment import report_error
+from runtime.supervision.error_boundary import report_error
 from runtime.supervision.workers import Work, Workers
 
 log = structlog.get_logger()

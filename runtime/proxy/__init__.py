@@ -2,7 +2,7 @@
 
 Modules marked "pure" do no I/O.
 
-plan       pure: derives the routes, and the replicas behind them, from the cluster state
+route_targets  pure: derives the routes, and the replicas behind them, from the cluster state
 config     pure: translates the routes into HAProxy's configuration
 encoding   pure: encodes values for that configuration
 paths      pure: matches request paths to routes, however the path is spelled
@@ -10,7 +10,7 @@ forwarded  pure: the headers that identify the client to replicas
 headers    pure: a route's custom headers, and CORS
 rewrites   pure: rewrites paths and redirects URLs by regular expressions
 rate_limits  pure: limits the request rate of each client
-refusals   pure: finds the routes whose configuration HAProxy rejects
+rejected_routes  pure: finds the routes whose configuration HAProxy rejects
 login      pure: the rules that require a login to the cluster before a route can be accessed
 login_tokens  pure: the tickets, codes and sessions of that login
 login_streams  closes the open requests of login sessions that have ended
@@ -19,10 +19,10 @@ forward_auth  pure: Lua that asks those replicas to authorize each request
 htpasswd   pure: parses files of users and hashed passwords
 apache_hashes  pure: Lua that verifies Apache-specific password hashes
 body_limit pure: Lua that limits the body size of some requests
-cut_responses  pure: Lua that keeps a truncated response from looking complete
+truncated_responses  pure: Lua that keeps a truncated response from looking complete
 durable    pure: Lua that delays responses to writes until they are replicated; `gate` releases them
 holding    pure: Lua and rules that hold requests while an app is briefly unavailable
-live       pure: the commands that change backend servers without a reload
+live_servers  pure: the commands that change backend servers without a reload
 assembly   builds the configuration from the cluster state, secrets and certificates
 memo       caches per-route results from one configuration to the next
 driver     keeps HAProxy in sync with the cluster state
@@ -32,8 +32,8 @@ workers    queries individual worker processes about their connections
 old_workers  limits the old worker processes that remain after reloads
 drain      waits until a stopping replica has no requests in progress through any node
 sync       waits until the proxies of all nodes have applied the state
-figures    request metrics for each app
-observer   reports whether routes work; `prober` probes them, and `route_watch` (pure) evaluates the responses
+request_metrics  request metrics for each app
+observer   reports whether routes work; `prober` probes them, and `route_health` (pure) evaluates the responses
 pages      pure: the pages that visitors see in place of an app
 access_log the log of individual requests; `handled_request` defines its entries and queries
 relays     forwards connections to the API, and to replicas on other nodes if there is no overlay network

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from consensus.log.errors import Unavailable
 from consensus.model.certificate import PemBundle
 from consensus.model.domain_settings import DomainSettings
-from consensus.queries.certificates import CertificateIndex
+from consensus.queries.network.certificates import CertificateIndex
 from consensus.store.state import State
 from runtime.network.nft.balance import LocalOverlay, is_in
 from runtime.network.policy_check import AllowedClients, find_allowed_clients
@@ -27,7 +27,7 @@ from runtime.proxy.htpasswd import parse_users
 from runtime.proxy.login import NO_LOGINS, Logins, collect_logins
 from runtime.proxy.login_tokens import derive_key
 from runtime.proxy.memo import Memo
-from runtime.proxy.plan import API, RouteTarget
+from runtime.proxy.route_targets import API, RouteTarget
 
 
 class ThisNode(Struct, frozen=True, kw_only=True):

@@ -13,7 +13,7 @@ from msgspec import Struct
 from consensus.model.forward_auth import OWN_HOST, AuthServer
 from consensus.model.http_route import HttpRoute
 from consensus.model.task import Task
-from consensus.queries.endpoints import is_endpoint
+from consensus.queries.network.endpoints import is_endpoint
 from consensus.store.state import State
 from runtime.network.dns.clients import Clients
 from runtime.network.dns.names import find_service

@@ -28,7 +28,6 @@ from runtime.network.policy_check import AllowedClients
 from runtime.proxy import (
     apache_hashes,
     body_limit,
-    cut_responses,
     durable,
     forward_auth,
     headers,
@@ -37,6 +36,7 @@ from runtime.proxy import (
     pages,
     rate_limits,
     rewrites,
+    truncated_responses,
 )
 from runtime.proxy.encoding import (
     Unencodable,
@@ -50,7 +50,7 @@ from runtime.proxy.forwarded import forwarded_rules
 from runtime.proxy.htpasswd import User
 from runtime.proxy.memo import Memo
 from runtime.proxy.paths import guard_maps, path_rules, route_key, wildcard_exclusion_keys
-from runtime.proxy.plan import API, PLAIN_HTTP_SUFFIX, Replica, RouteTarget
+from runtime.proxy.route_targets import API, PLAIN_HTTP_SUFFIX, Replica, RouteTarget
 
 CHALLENGES = "/.well-known/acme-challenge/"
 ADMITTED, REFUSED = "admitted", "refused"
@@ -343,7 +343,7 @@ def compile_config(
             **guards,
             **scripts,
             **holding.make_files(tickets, surroundings.folder, surroundings.max_connections),
-            cut_responses.FILE: cut_responses.SCRIPT,
+            truncated_responses.FILE: truncated_responses.SCRIPT,
         },
         addresses=lists,
         left_out=tuple(left_out),
@@ -518,7 +518,9 @@ def _global(surroundings: NodeEnvironment, scripts: Iterable[str], variables: It
             *holding.with_lua(*_LUA_SETTINGS, f"lua-load-per-thread {surroundings.folder}/{holding.FILE}"),
             *loads,
             *variables,
-            *cut_responses.for_old_haproxy(f"lua-load-per-thread {surroundings.folder}/{cut_responses.FILE}"),
+            *truncated_responses.for_old_haproxy(
+                f"lua-load-per-thread {surroundings.folder}/{truncated_responses.FILE}"
+            ),
             *([] if run_as is None else [f"user {quote_word(run_as[0])}", f"group {quote_word(run_as[1])}"]),
         ],
     ) + _section(
@@ -596,7 +598,7 @@ def _frontend(
     if has_logins:
         yield from login.write_cookie_rules()
     if is_https:
-        yield from cut_responses.for_old_haproxy(*cut_responses.RULES)
+        yield from truncated_responses.for_old_haproxy(*truncated_responses.RULES)
     kinds = [(name, "")]
     if proxies and not is_https:
         # The upstream proxy has terminated TLS for some of the requests.
@@ -832,7 +834,7 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
         yield from body_limit.rules(route.max_body_bytes)
     if route.compress:
         yield from ("filter compression", "compression algo gzip", f"compression type {_COMPRESSED_TYPES}")
-        yield from cut_responses.for_old_haproxy(cut_responses.BEFORE_COMPRESSION)
+        yield from truncated_responses.for_old_haproxy(truncated_responses.BEFORE_COMPRESSION)
     if stripped:
         yield f"http-request set-header X-Forwarded-Prefix {quote_format_literal(route.stripped)}"
         # Other spellings of the same path have a different length.

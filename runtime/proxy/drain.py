@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 import trio
 
-from consensus.queries.interruptions import Availability, assess_availability, list_dependents
+from consensus.queries.network.interruptions import Availability, assess_availability, list_dependents
 from consensus.store.state import State
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.peers.nodes import Nodes, Service

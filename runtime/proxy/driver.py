@@ -26,7 +26,7 @@ from consensus.model.namespace import short
 from consensus.model.node import ConditionKind
 from consensus.model.published_port import PublishedPort
 from consensus.model.setting import section_of
-from consensus.queries.domains import get_api_domain
+from consensus.queries.network.domains import get_api_domain
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.addresses.listeners import list_uncovered
@@ -38,19 +38,26 @@ from runtime.node.conditions import NodeConditions
 from runtime.proxy import holding
 from runtime.proxy.assembly import AssembledConfig, ThisNode, assemble, assemble_servers
 from runtime.proxy.config import Config
-from runtime.proxy.figures import RequestMetricsCollector
 from runtime.proxy.haproxy import ConfigRefused, Haproxy, ProxyError, find_program, worker_user, write_private
-from runtime.proxy.live import LiveServers, has_relays
+from runtime.proxy.live_servers import LiveServers, has_relays
 from runtime.proxy.login import NO_LOGINS
 from runtime.proxy.login_streams import LoginStreams
 from runtime.proxy.memo import Memo
 from runtime.proxy.old_workers import OldWorkers
-from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetChanges, TargetTable, api_target, list_handed_over
 from runtime.proxy.ports import check_free, check_shareable, expand_bind_address
-from runtime.proxy.refusals import choose_reasons, describe_reasons, find_refused
+from runtime.proxy.rejected_routes import choose_reasons, describe_reasons, find_refused
 from runtime.proxy.relays import Handler, Relays
+from runtime.proxy.request_metrics import RequestMetricsCollector
+from runtime.proxy.route_targets import (
+    UNEXPECTED,
+    RouteTarget,
+    TargetChanges,
+    TargetTable,
+    api_target,
+    list_handed_over,
+)
 from runtime.proxy.workers import count_requests
-from runtime.supervision.containment import collect_failed_units, leave_out_failing
+from runtime.supervision.error_boundary import collect_failed_units, leave_out_failing
 
 log = structlog.get_logger()
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from runtime.proxy.encoding import bare_name
 from runtime.proxy.holding import WAS_RESENT
-from runtime.proxy.plan import RouteTarget
+from runtime.proxy.route_targets import RouteTarget
 
 FILE = "durable.lua"
 MAP = "durable.map"

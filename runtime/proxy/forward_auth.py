@@ -16,7 +16,7 @@ from pathlib import Path
 from consensus.model.forward_auth import FRAMING_HEADERS, OWN_HOST, ForwardAuth
 from runtime.proxy.auth_servers import Verifier
 from runtime.proxy.encoding import Unencodable, quote_word
-from runtime.proxy.plan import RouteTarget
+from runtime.proxy.route_targets import RouteTarget
 
 FILE = "forward_auth.lua"
 FRONTEND = "verifiers"

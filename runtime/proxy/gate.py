@@ -19,7 +19,7 @@ from contextlib import suppress
 import structlog
 import trio
 
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 from runtime.volumes.mirrors.barrier import NotConfirmed
 
 log = structlog.get_logger()

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from consensus.model.http_route import MAX_TIMEOUT_S
 from runtime.proxy.encoding import quote_word
-from runtime.proxy.plan import Hold, RouteTarget
+from runtime.proxy.route_targets import Hold, RouteTarget
 
 FILE = "holding.lua"
 FRONTEND = "resent"

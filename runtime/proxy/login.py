@@ -13,7 +13,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from consensus.model.http_route import HttpRoute
-from consensus.queries.second_factors import must_enrol
+from consensus.queries.security.two_factor import must_enrol
 from consensus.store.state import State
 from runtime.proxy.encoding import bare_name, quote_format_literal, quote_word
 from runtime.proxy.login_tokens import CODE_LIFETIME_S, CODE_PARAMETER, TICKET_LIFETIME_S, identify_route, make_subject

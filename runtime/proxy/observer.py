@@ -21,18 +21,23 @@ from consensus.model.domain_health import DomainHealth, DomainReport, Trouble
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.http_route import OFF, WILDCARD
 from consensus.model.setting import section_of
-from consensus.queries.domain_health import find_project, is_expected_to_respond, map_running_deployments, may_be_blamed
-from consensus.replica.attempts import try_command
+from consensus.queries.network.domain_health import (
+    find_project,
+    is_expected_to_respond,
+    map_running_deployments,
+    may_be_blamed,
+)
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.proxy.config import Config
 from runtime.proxy.driver import ProxyDriver
-from runtime.proxy.figures import RequestCounts
 from runtime.proxy.holding import PROBE_AGENT
-from runtime.proxy.plan import API, RouteTarget
 from runtime.proxy.prober import Prober, Request
-from runtime.proxy.route_watch import BUCKET_S, RECHECK_S, Probe, RouteWatch, Verdict
+from runtime.proxy.request_metrics import RequestCounts
+from runtime.proxy.route_health import BUCKET_S, RECHECK_S, Probe, RouteWatch, Verdict
+from runtime.proxy.route_targets import API, RouteTarget
 from runtime.waiting import wait_first
 
 PROBES_PER_BUCKET = 15

@@ -22,7 +22,7 @@ from urllib.parse import unquote_to_bytes
 
 from consensus.model.http_route import HttpRoute, wildcard_of
 from runtime.proxy.encoding import bare_name, path_key, quote_word
-from runtime.proxy.plan import RouteTarget
+from runtime.proxy.route_targets import RouteTarget
 
 _OPEN = "open"
 _REFUSE_PREFIX = "!"

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from runtime.proxy.config import QUIET_HEADER
 from runtime.proxy.holding import PROBE_AGENT
-from runtime.proxy.route_watch import Probe
+from runtime.proxy.route_health import Probe
 
 TIMEOUT_S = 10.0
 """Probe timeout. It is shorter than a metrics bucket, so a hanging route is still probed at the end of each bucket."""

@@ -12,7 +12,7 @@ import math
 from collections.abc import Iterator
 
 from consensus.model.rate_limit import RateLimit
-from runtime.proxy.plan import RouteTarget
+from runtime.proxy.route_targets import RouteTarget
 
 _TICKS_PER_REQUEST = 100
 _MASK = 2**32 - 1

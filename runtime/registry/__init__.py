@@ -6,13 +6,13 @@ manifests     pure: parses manifests to find an image's blobs
 paths         pure: maps image names to repository paths
 content       cluster-wide storage: reads blobs and images from their nodes, and stores new ones on two nodes
 holders       pure: finds the nodes that have a blob
-reading       reads a blob from this node's disk or from other nodes
-incoming      receives a blob from a container engine while streaming it to a second node
+blob_readers  reads a blob from this node's disk or from other nodes
+blob_upload   receives a blob from a container engine while streaming it to a second node
 server        serves the blob requests of other nodes
 distribution  the OCI distribution API, for engines that push and pull
 messages      request and response types for that API, independent of the HTTP server
 http          a small HTTP server for that API; `chunked_body`, pure: decodes large bodies in place
-door          the loopback listener, for this node's engine and for users
+listener      the loopback listener, for this node's engine and for users
 source        tells this node's engine where to pull a cluster image from
-upkeep        re-replicates images and collects garbage; `collection`, pure: plans that work
+maintenance   re-replicates images and collects garbage; `garbage_collection`, pure: plans that work
 """

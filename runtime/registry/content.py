@@ -25,11 +25,20 @@ from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
 from runtime.container_access import GatewayError
 from runtime.peers.nodes import NOTHING, Nodes, Service
+from runtime.registry.blob_readers import (
+    READ_SMALL,
+    SMALL_BYTES,
+    BlobUnavailable,
+    InMemory,
+    LocalFile,
+    OpenBlob,
+    RemoteBlob,
+)
+from runtime.registry.blob_upload import WRITE_SERVICE, IncomingBlob, write_all
 from runtime.registry.blobs import Blobs
-from runtime.registry.collection import COPIES, get_repository, is_ready, list_blob_sources, rendezvous_order
 from runtime.registry.digests import DIGEST, BlobError
+from runtime.registry.garbage_collection import COPIES, get_repository, is_ready, list_blob_sources, rendezvous_order
 from runtime.registry.holders import BlobHolders
-from runtime.registry.incoming import WRITE_SERVICE, IncomingBlob, write_all
 from runtime.registry.manifests import (
     MAX_BYTES,
     Descriptor,
@@ -38,7 +47,6 @@ from runtime.registry.manifests import (
     parse_image_config,
     parse_manifest,
 )
-from runtime.registry.reading import READ_SMALL, SMALL_BYTES, BlobUnavailable, InMemory, LocalFile, OpenBlob, RemoteBlob
 
 HOLD_TIMEOUT_S = 3600.0
 PARALLEL_FETCHES = 3

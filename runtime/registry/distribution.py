@@ -16,10 +16,11 @@ import trio
 from msgspec.structs import replace
 
 from consensus.log.errors import ConsensusError
+from runtime.registry.blob_readers import BlobUnavailable, OpenBlob
+from runtime.registry.blob_upload import IncomingBlob
 from runtime.registry.blobs import DiskTooFull
 from runtime.registry.content import Content, ImageRefused, NotStoredTwice
 from runtime.registry.digests import DIGEST, BlobError
-from runtime.registry.incoming import IncomingBlob
 from runtime.registry.manifests import MAX_BYTES, parse_manifest
 from runtime.registry.messages import (
     LOOPBACK_HEADER,
@@ -30,7 +31,6 @@ from runtime.registry.messages import (
     json_response,
 )
 from runtime.registry.paths import parse_repository_path
-from runtime.registry.reading import BlobUnavailable, OpenBlob
 
 log = structlog.get_logger()
 

@@ -17,9 +17,9 @@ import trio
 
 from runtime.engine.docker_api.raw_body import ChunkError
 from runtime.network.bulk import BulkChunks, Steps, Wait, in_event_loop, transfer
+from runtime.registry.blob_readers import CHUNK_BYTES, LocalFile
 from runtime.registry.chunked_body import ChunkedBuffer
 from runtime.registry.messages import Bytes, RegistryRequest, RegistryResponse, error_response
-from runtime.registry.reading import CHUNK_BYTES, LocalFile
 
 log = structlog.get_logger()
 

@@ -12,10 +12,7 @@ from runtime.network.bulk import Steps, transfer
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.nodes import Nodes
-from runtime.registry.content import Content
-from runtime.registry.digests import BlobError
-from runtime.registry.incoming import WRITE_SERVICE, receive_copy
-from runtime.registry.reading import (
+from runtime.registry.blob_readers import (
     CHUNK_BYTES,
     READ_SERVICE,
     READ_SMALL,
@@ -24,6 +21,9 @@ from runtime.registry.reading import (
     ReadRequest,
     SmallBlob,
 )
+from runtime.registry.blob_upload import WRITE_SERVICE, receive_copy
+from runtime.registry.content import Content
+from runtime.registry.digests import BlobError
 
 
 class ContentServer:

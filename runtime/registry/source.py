@@ -7,7 +7,7 @@ from collections.abc import Callable
 from consensus.model.image import pinned
 from consensus.store.state import State
 from runtime.engine.errors import ImagePullFailed
-from runtime.registry.door import RegistryListener
+from runtime.registry.listener import RegistryListener
 from runtime.registry.paths import to_engine_name
 from runtime.tasks.image_pulls import PullSource
 

@@ -8,6 +8,6 @@ packages        caches each image's package list, so that only the first scan re
 report          pure: parses Trivy's reports; `log`: parses its log
 messages        scan requests, reports and errors
 node            `NodeScans`: scans images on this node, and records the results in the cluster
-running         scans the images of running containers, and rescans them after each database update
+running_images  scans the images of running containers, and rescans them after each database update
 gateway         sends a scan to any node that has Trivy
 """

@@ -15,10 +15,10 @@ from consensus.model.node import NodeStatus
 from consensus.replica.state_machine import StateMachine
 from runtime.container_access import EngineTrouble, GatewayError
 from runtime.peers.channel import PeerStream
+from runtime.peers.chunks import Chunk, ReceivedChunks, send_chunks
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameReader, send_frame
 from runtime.peers.nodes import Nodes, Service
-from runtime.peers.pieces import Chunk, ReceivedChunks, send_chunks
 from runtime.peers.responses import GATEWAY_ERRORS
 from runtime.scanning.messages import ScannerMissing, ScanReport, ScanRequest
 from runtime.scanning.node import READ_TIMEOUT_S, NodeScans, ScanCapability

@@ -16,7 +16,7 @@ from consensus.commands import RecordImageScan
 from consensus.log.features import UNIDENTIFIED_ARCHIVES
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ImageScan, describe_gaps, findings_of, pack, scan_key, summarize_unidentified
-from consensus.replica.attempts import try_command
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from runtime.container_access import EngineTrouble, GatewayError
 from runtime.engine.base import Engine
@@ -27,7 +27,7 @@ from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanRepor
 from runtime.scanning.packages import PackageList, PackageLists
 from runtime.scanning.report import read_report
 from runtime.scanning.trivy import Trivy
-from runtime.supervision.containment import explain, report_error
+from runtime.supervision.error_boundary import explain, report_error
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 
 READ_TIMEOUT_S = 900.0

@@ -10,7 +10,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from runtime.supervision.containment import describe
+from runtime.supervision.error_boundary import describe
 
 log = structlog.get_logger()
 

@@ -8,7 +8,7 @@ from typing import Any
 import trio
 
 from runtime.backoff import Backoff
-from runtime.supervision.containment import current_component, report_error
+from runtime.supervision.error_boundary import current_component, report_error
 
 FIRST_PAUSE_S = 0.5
 LAST_PAUSE_S = 30.0

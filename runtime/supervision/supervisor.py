@@ -8,7 +8,7 @@ from inspect import signature
 import trio
 from msgspec import Struct
 
-from runtime.supervision.containment import current_component
+from runtime.supervision.error_boundary import current_component
 from runtime.supervision.failures import Failures
 from runtime.supervision.restarts import StartSignal, keep_running
 

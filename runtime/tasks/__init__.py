@@ -20,6 +20,6 @@ replicas           orders the starts and stops of each replica's containers
 fences             the interface for fencing replicas whose volumes fail over
 dependents         stops the replicas of deleted apps in reverse dependency order
 operations         executes operations on the engine; `image_pulls` shares pulls between tasks
-lent_names         keeps containers from using an image that a build has temporarily tagged with their image's name
+temporary_image_tags  keeps containers from using an image that a build has temporarily tagged with their image's name
 status_reporter    sends status changes to the cluster in batches
 """

@@ -35,7 +35,7 @@ from runtime.engine.base import (
 from runtime.engine.errors import InvalidSpec
 from runtime.health.inferred_ports import list_image_ports
 from runtime.network.overlay.attachment import Attachment
-from runtime.volumes.mounts import container_mounts
+from runtime.volumes.mounting.mounts import container_mounts
 
 _REFERENCE = re.compile(r"\$\(([A-Za-z_][A-Za-z0-9_]*)\)")
 _NO_SEARCH, _EDNS0 = ".", "edns0"

@@ -10,7 +10,7 @@ from __future__ import annotations
 import structlog
 import trio
 
-from consensus.queries.stop_order import find_ending_dependents, may_run
+from consensus.queries.apps.stop_order import find_ending_dependents, may_run
 from consensus.replica.state_machine import StateMachine
 
 log = structlog.get_logger()

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from consensus.model.task import NETWORK_HOLDER, Health, TaskState
 from consensus.model.wait import AwaitsWriter, sentence
 from runtime import labels
-from runtime.health.checkup import Verdict
+from runtime.health.aggregation import Verdict
 from runtime.health.plan import Action
 from runtime.health.prober import NO_CHECK, Prober, run_probe_safely
-from runtime.supervision.containment import catch_and_report, explain, report_error
+from runtime.supervision.error_boundary import catch_and_report, explain, report_error
 from runtime.tasks.effects import (
     Cancel,
     Create,
@@ -60,7 +60,7 @@ from runtime.tasks.lifecycle import TaskLifecycle
 from runtime.tasks.operations import Operations
 from runtime.tasks.replicas import Replicas
 from runtime.tasks.status_reporter import StatusReporter
-from runtime.volumes.turns import VolumeWriterLock
+from runtime.volumes.mounting.writer_lock import VolumeWriterLock
 
 log = structlog.get_logger()
 

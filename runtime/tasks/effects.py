@@ -91,7 +91,7 @@ class Cancel(Struct, frozen=True):
 
 
 class RetryAt(Struct, frozen=True):
-    """Feed the input `Due` at time `at_s` on the lifecycle's clock. Timers are never cancelled; stale ones are
+    """Feed the input `TimerFired` at time `at_s` on the lifecycle's clock. Timers are never cancelled; stale ones are
     harmless.
     """
 

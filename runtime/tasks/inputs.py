@@ -11,8 +11,8 @@ from consensus.model.findings import Findings
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, Task
 from consensus.model.wait import AwaitsWriter
-from consensus.queries.awaited_ports import AwaitedPorts
-from consensus.queries.expected_ports import ExpectedPorts
+from consensus.queries.apps.awaited_ports import AwaitedPorts
+from consensus.queries.apps.expected_ports import ExpectedPorts
 from runtime.engine.base import ContainerState
 from runtime.health.inferred_ports import Listening
 

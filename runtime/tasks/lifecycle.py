@@ -19,7 +19,7 @@ from consensus.model.restart import RestartPolicy
 from consensus.model.service import ServiceCheck
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from runtime.engine.base import ContainerState
-from runtime.health.checkup import Verdict, first_verdict
+from runtime.health.aggregation import Verdict, first_verdict
 from runtime.health.plan import Checks
 from runtime.logs.former_container import FormerContainer
 from runtime.tasks import status as task_status

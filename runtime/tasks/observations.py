@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from consensus.model.app_spec import AppSpec
 from consensus.model.findings import ABOUT_PORTS, FindingKind, TaskFinding
 from consensus.model.task import Health, TaskState, TaskStatus
-from consensus.queries.awaited_ports import AwaitedPorts
-from consensus.queries.expected_ports import ExpectedPorts
+from consensus.queries.apps.awaited_ports import AwaitedPorts
+from consensus.queries.apps.expected_ports import ExpectedPorts
 from runtime.engine.base import ContainerState
-from runtime.health.checkup import Verdict, adopt_verdict
+from runtime.health.aggregation import Verdict, adopt_verdict
 from runtime.health.inferred_ports import Listening, plan_wait
 from runtime.health.plan import Checks
 from runtime.health.port_verdict import LISTENS, PortTarget, await_first_probe

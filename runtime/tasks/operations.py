@@ -28,7 +28,7 @@ from runtime.engine.errors import (
     NameConflict,
     PathNotFound,
 )
-from runtime.logs.kept_logs import RetainedLogs
+from runtime.logs.retained_logs import RetainedLogs
 from runtime.network.overlay.attachment import Admit, Attach, NetworkNotReady
 from runtime.tasks.container_spec import Replica, container_spec
 from runtime.tasks.effects import Create, EnsureImage, Inspect, Operation, Remove, Start, Stop
@@ -36,14 +36,14 @@ from runtime.tasks.fences import Fences
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 from runtime.tasks.inputs import Failed, Progressed, Succeeded
 from runtime.tasks.side_specs import SideSpec
-from runtime.volumes.anonymous import AnonymousVolumes
-from runtime.volumes.container_files import ContainerFiles, require_safe_mounts
-from runtime.volumes.ownership import chown_added_volumes
-from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.copying.update_snapshots import SnapshotTaker
+from runtime.volumes.layers.transfers import DataTransfers
+from runtime.volumes.mounting.anonymous import AnonymousVolumes
+from runtime.volumes.mounting.container_files import ContainerFiles, require_safe_mounts
+from runtime.volumes.mounting.ownership import chown_added_volumes
+from runtime.volumes.mounting.provider import VolumeProvider
+from runtime.volumes.mounting.scratch_manager import ScratchController
 from runtime.volumes.results import VolumeBusy, VolumeNotHere
-from runtime.volumes.scratch_keeper import ScratchController
-from runtime.volumes.transfers import DataTransfers
-from runtime.volumes.update_snapshots import SnapshotTaker
 
 _MEBIBYTE = 1024 * 1024
 

@@ -10,7 +10,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, TaskStatus
 from runtime.engine.base import ContainerState
-from runtime.health.checkup import Verdict, await_first_pass
+from runtime.health.aggregation import Verdict, await_first_pass
 from runtime.health.plan import Action, Checks, ProbePlan, action, check_plan, image_check_plan, service_check_plan
 from runtime.tasks.container_spec import image_check
 from runtime.tasks.effects import Effect, StartProbes, StopProbes, StopServiceProbes

@@ -23,10 +23,10 @@ from consensus.model.findings import FindingKind, TaskFinding
 from consensus.model.task import NETWORK_HOLDER, DesiredState, Health, TaskState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ContainerState
-from runtime.health.checkup import adopt_verdict
+from runtime.health.aggregation import adopt_verdict
 from runtime.tasks.inputs import Desired
 from runtime.tasks.side_specs import side_specs
-from runtime.volumes.uses import ALIVE
+from runtime.volumes.mounting.uses import ALIVE
 
 MAIN = ""
 """The name that stands for the main container."""

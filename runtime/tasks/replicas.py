@@ -12,7 +12,7 @@ from consensus.commands import TaskReport
 from consensus.model.task import NETWORK_HOLDER, DesiredState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ContainerState
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 from runtime.tasks.effects import Create, Operation, Remove, Report, Start, Stop
 from runtime.tasks.inputs import ContainerEvent, Desired, Failed, Input, Progressed, Succeeded, Unassigned
 from runtime.tasks.lifecycle import TaskLifecycle

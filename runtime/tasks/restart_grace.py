@@ -13,7 +13,7 @@ from consensus.model.anonymous_volume import keeps_image_volumes
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.task import Health
 from runtime.engine.base import ContainerState
-from runtime.health.checkup import Verdict
+from runtime.health.aggregation import Verdict
 from runtime.tasks.effects import Effect, RetryAt
 from runtime.tasks.probing import has_data
 

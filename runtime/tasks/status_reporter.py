@@ -12,7 +12,7 @@ from consensus.commands import ReportTasks, TaskReport
 from consensus.log.features import FIELDS_SINCE, FINDINGS
 from consensus.model.task import NETWORK_HOLDER, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter
-from consensus.replica.attempts import try_command
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 

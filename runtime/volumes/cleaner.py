@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from consensus.commands import ReportCopies
 from consensus.model.copy_record import CopyName, CopySize, FoundCopy, copy_id, is_pooled
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import find_live_copy, records_copies
-from consensus.replica.attempts import try_command
+from consensus.queries.volumes.copy_records import find_live_copy, records_copies
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
 from runtime import labels
@@ -29,11 +29,11 @@ from runtime.engine.errors import EngineError, VolumeInUse, VolumeNotFound
 from runtime.supervision.problems import record_problem
 from runtime.volumes.directories import remove_left_over
 from runtime.volumes.inventory import Findings, compare, is_former, report_of
+from runtime.volumes.mounting.provider import VolumeProvider
+from runtime.volumes.mounting.uses import ALIVE
 from runtime.volumes.pool.volumes import PoolFailed
-from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.sizes import measure
-from runtime.volumes.sync_base import migrate_base
-from runtime.volumes.uses import ALIVE
+from runtime.volumes.sync.sync_base import migrate_base
 
 log = structlog.get_logger()
 

@@ -23,24 +23,23 @@ from consensus import clock
 from consensus.clock_steps import TOLERANCE_S
 from consensus.commands import ReportReversion
 from consensus.model.copy_record import copy_id, is_pooled
-from consensus.queries.copy_records import find_live_copy, records_copies
-from consensus.queries.recovery import describe_missing
-from consensus.queries.undo import describe_retention
-from consensus.queries.volume_groups import belongs_in_pool, can_have_pool, is_in_pool
+from consensus.queries.backups.recovery import describe_missing
+from consensus.queries.backups.undo import describe_retention
+from consensus.queries.volumes.copy_records import find_live_copy, records_copies
+from consensus.queries.volumes.volume_groups import belongs_in_pool, can_have_pool, is_in_pool
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
 from runtime.volumes import browsing
-from runtime.volumes.archive import MakeWriter, contents, read_archive, write_archive
+from runtime.volumes.archives.archive import MakeWriter, contents, read_archive, write_archive
+from runtime.volumes.archives.tar_writer import TarWriter
 from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.copying.undo_copies import UndoCopies
 from runtime.volumes.directories import copy_contents, replace_contents, staging_beside
 from runtime.volumes.disk_errors import disk_errors
-from runtime.volumes.folder_guard import FolderGuard
-from runtime.volumes.folder_plan import SyncReport
-from runtime.volumes.folder_sync import sync_folder
+from runtime.volumes.mounting.provider import VolumeProvider, recover_interrupted
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.pool.volumes import PoolFailed
-from runtime.volumes.provider import VolumeProvider, recover_interrupted
 from runtime.volumes.results import (
     ArrivedData,
     Compression,
@@ -51,10 +50,11 @@ from runtime.volumes.results import (
     VolumeUnreachable,
     VolumeUnsupported,
 )
-from runtime.volumes.sync_base import read_base, write_base
-from runtime.volumes.tar_writer import TarWriter
+from runtime.volumes.sync.folder_guard import FolderGuard
+from runtime.volumes.sync.folder_plan import SyncReport
+from runtime.volumes.sync.folder_sync import sync_folder
+from runtime.volumes.sync.sync_base import read_base, write_base
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
-from runtime.volumes.undo_copies import UndoCopies
 
 log = structlog.get_logger()
 

@@ -23,8 +23,8 @@ from typing import TypeVar
 
 from consensus import durable
 from runtime.trees import remove_tree
+from runtime.volumes.copying.tree_copy import TreeCopy, apply_metadata
 from runtime.volumes.pool import btrfs, quotas
-from runtime.volumes.tree_copy import TreeCopy, apply_metadata
 
 T = TypeVar("T")
 _PREFIX = ".hivemind-new-"

@@ -6,7 +6,7 @@ import errno
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from runtime.volumes.archive import ArchiveError
+from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.results import ArchiveRefused, VolumeError, VolumeStorageFull
 
 _DISK_FULL = (errno.ENOSPC, errno.EDQUOT)

@@ -8,15 +8,14 @@ from contextlib import aclosing, asynccontextmanager
 import structlog
 from msgspec import Struct
 
+from runtime.peers.chunks import Download, declare_download, declare_upload
 from runtime.peers.nodes import NOTHING, Nodes, Service
-from runtime.peers.pieces import Download, declare_download, declare_upload
 from runtime.peers.responses import ErrorFamily
-from runtime.volumes.archive import CHUNK_BYTES
+from runtime.volumes.archives.archive import CHUNK_BYTES
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.browsing import Directory, FileEntry
 from runtime.volumes.data import VolumeData
-from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.kept.changes import Change
 from runtime.volumes.results import (
     VOLUME_ERROR_TYPES,
@@ -29,6 +28,7 @@ from runtime.volumes.results import (
     VolumeError,
     VolumeUnreachable,
 )
+from runtime.volumes.sync.folder_plan import SyncReport
 from runtime.volumes.thread_streams import iterate_in_thread
 
 log = structlog.get_logger()

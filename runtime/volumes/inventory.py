@@ -14,9 +14,9 @@ from consensus.commands import ClaimCopy
 from consensus.model.copy_record import CopyName, DiscardedCopy, FoundCopy, KeptCopy, KeptReason, copy_id
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
-from consensus.queries.adoptions import is_abandoned, list_adopting_deploys
-from consensus.queries.copy_records import find_live_copy, is_member
-from consensus.queries.restores import list_open_restores
+from consensus.queries.backups.restores import list_open_restores
+from consensus.queries.stacks.adoptions import is_abandoned, list_adopting_deploys
+from consensus.queries.volumes.copy_records import find_live_copy, is_member
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime import labels

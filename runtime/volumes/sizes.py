@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from consensus.model.copy_record import CopySize
-from runtime.volumes.archive import contents
+from runtime.volumes.archives.archive import contents
 
 
 def count_allocated(root: Path) -> int:

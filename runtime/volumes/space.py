@@ -15,7 +15,7 @@ import structlog
 import trio
 
 from consensus.model.task import Task
-from consensus.queries.copy_records import find_live_copy
+from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState

@@ -21,7 +21,7 @@ from statistics import median
 
 import click
 
-from runtime.volumes.tree_copy import QUIET_S
+from runtime.volumes.copying.tree_copy import QUIET_S
 from scripts.bench.requirements import require_lab
 from tests.e2e.lab_cluster import LabCluster
 from tests.lab.host import Host

@@ -24,7 +24,7 @@ from consensus.model.http_route import OFF, HttpRoute
 from runtime.network.routes import Backend
 from runtime.proxy.config import ListenSettings, NodeEnvironment, compile_config
 from runtime.proxy.haproxy import SHARED_POOLS, find_program
-from runtime.proxy.plan import Replica, RouteTarget
+from runtime.proxy.route_targets import Replica, RouteTarget
 from scripts.bench.domains import REPLICA, answers, measure
 from scripts.bench.requirements import require_programs
 from tests.support.addresses import free_port

@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 import trio
 
-import hivemind.node.engine
+import hivemind.node.host.engine
 from hivemind.cli.main import main
 from hivemind.node.daemon import Daemon
 from hivemind.observability.loop_lag import LagReport, LoopLag
@@ -84,6 +84,6 @@ async def _select_engine(*_: Any, **__: Any) -> Any:
 
 if __name__ == "__main__":
     if os.environ.get("ENGINE") == "memory":
-        hivemind.node.engine.select_engine = _select_engine  # type: ignore[attr-defined]
+        hivemind.node.host.engine.select_engine = _select_engine  # type: ignore[attr-defined]
     Daemon.run = _run_timed  # type: ignore[method-assign]
     main()

@@ -15,6 +15,7 @@ import click
 from msgspec import NODEFAULT, Struct, inspect, structs
 
 from api.events.reference import EVENTS
+from consensus.authorization.access import NAMESPACED, RESOURCES, VERBS
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.forward_auth import ForwardAuth
@@ -28,7 +29,6 @@ from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
-from consensus.rights.access import NAMESPACED, RESOURCES, VERBS
 from hivemind.cli.main import cli
 from hivemind.config import DaemonConfig
 from hivemind.manual.markdown import anchor

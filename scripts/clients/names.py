@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from api.dispatch.batch import Result
-from api.dispatch.plain_noun import CrudResource
+from api.dispatch.crud_resource import CrudResource
 from api.events.feed import EventItem
 from api.graphql.routes import GraphQLAnswer, GraphQLBody, GraphQLProblem, GraphQLRefusal
 from api.http.errors import ErrorBody
@@ -39,8 +39,8 @@ from api.routes.containers import LogsAnswer, StatsAnswer
 from api.routes.deployments import DeploymentAnswer, DeploymentBody, UpdateAnswer
 from api.routes.jobs import JobAnswer
 from api.routes.join_tokens import TokenAnswer
-from api.routes.nouns import RESOURCE_TYPES
 from api.routes.pipelines import PushAnswer
+from api.routes.resource_types import RESOURCE_TYPES
 from api.routes.stream import EventsAnswer
 from api.routes.upkeep import LeaderAnswer
 from api.routes.users import UserBody

@@ -26,9 +26,9 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from api.interfaces.exports import ExportName, ExportStatus
+from api.interfaces.maintenance import LeadershipKept
 from api.interfaces.reboots import CHECK_REBOOT, RebootBlockers
 from api.interfaces.upgrade import READ_UPGRADE, START_UPGRADE, LastUpgrade
-from api.interfaces.upkeep import LeadershipKept
 from consensus import commands
 from consensus.log.errors import StorageFull, Unavailable
 from consensus.log.features import LEVEL
@@ -48,11 +48,11 @@ from hivemind.certificates.uploads import Uploads
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
-from hivemind.node.repository_inspection import inspect_checkout, list_branches
-from hivemind.orchestrator.dry_run import explain_unreschedulable
-from hivemind.orchestrator.restore_forecast import foresee_restore
+from hivemind.node.git.repository_inspection import inspect_checkout, list_branches
+from hivemind.orchestrator.placing.dry_run import explain_unreschedulable
+from hivemind.orchestrator.stacks.restore_forecast import foresee_restore
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS
-from runtime.adoption.survey import FIND_PROJECT, FIND_VOLUMES
+from runtime.adoption.inventory import FIND_PROJECT, FIND_VOLUMES
 from runtime.backups.checks import CHECK_BACKUPS
 from runtime.container_access import (
     ContainerGone,
@@ -63,25 +63,25 @@ from runtime.container_access import (
     LogLine,
     NodeUnreachable,
 )
+from runtime.container_gateway.local import FORMER, NODE_HISTORY
 from runtime.databases import services as databases
 from runtime.engine.image_facts import ImageFacts
-from runtime.gateway.local import FORMER, NODE_HISTORY
-from runtime.history.sampler import READ_USAGE
-from runtime.history.usage import Usage, UsageQuery, UsageSeries
 from runtime.images import node as images
 from runtime.images.results import LoginRefused, NodeImage, PulledImage, PullUnderWay, RemovedImage
 from runtime.logs.former_container import FormerContainer
-from runtime.node.node_vitals import NodeVitals
+from runtime.node.resource_sample import NodeVitals
 from runtime.peers.nodes import Service
 from runtime.pipelines.logs import READ_LOG
 from runtime.pipelines.poller import POLL_ONCE
 from runtime.proxy.access_log import READ_REQUESTS
 from runtime.proxy.handled_request import HandledRequest, RequestQuery
 from runtime.registry.messages import error_response
+from runtime.usage_history.sampler import READ_USAGE
+from runtime.usage_history.usage import Usage, UsageQuery, UsageSeries
 from runtime.user_urls import UserUrls
 from runtime.volumes import gateway as volumes
-from runtime.volumes.host_paths import FIND_PATHS
 from runtime.volumes.mirrors.services import MIRROR_STATUS
+from runtime.volumes.mounting.host_paths import FIND_PATHS
 from tests.api.fake_addresses import FakeAddresses
 from tests.api.fake_charts import FakeCharts
 from tests.api.fake_databases import FakeDatabases

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import trio
 
-from consensus.queries.addresses import list_candidates
+from consensus.queries.network.addresses import list_candidates
 from consensus.store.state import State
 from runtime.addresses.services import AddressStatus, ProbeRequest, ProbeResult
 from runtime.container_access import NodeUnreachable

@@ -10,7 +10,6 @@ import trio
 
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.browsing import Directory, FileEntry
-from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.gateway import FileRequest, WrittenFile
 from runtime.volumes.mirrors.services import MirrorStatus
 from runtime.volumes.results import (
@@ -21,6 +20,7 @@ from runtime.volumes.results import (
     VolumeNotHere,
     VolumeUnreachable,
 )
+from runtime.volumes.sync.folder_plan import SyncReport
 
 
 class FakeVolumes:

@@ -35,7 +35,7 @@ from runtime.engine.image_build import BuildEvent
 from runtime.pipelines.logs import READ_LOG, LogPart
 from runtime.proxy.handled_request import HandledRequest
 from runtime.user_urls import UserUrls
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, KeptChanges
 from runtime.volumes.kept.changes import Change
 from tests.api import git_stacks

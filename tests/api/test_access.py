@@ -14,9 +14,9 @@ from api.auth import api_keys, tokens
 from api.catalog import all_routes
 from api.resources.route import Route, RouteTableError, check
 from consensus import commands
+from consensus.authorization.access import NAMESPACED, Access
 from consensus.model.access import OwnRole, Permission
 from consensus.model.user import ApiKey, Role
-from consensus.rights.access import NAMESPACED, Access
 from tests.api.conftest import World, user
 
 ROUTES = all_routes()

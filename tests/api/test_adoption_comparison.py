@@ -8,17 +8,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from api.formats.compose.adoption import list_layer_data_notes, list_replica_notes
-from api.formats.compose.adoption_fields import FIELDS, Compared, ContainerPair, list_differences, list_fields
-from api.formats.compose.adoption_images import pin_running_images
-from api.formats.compose.adoption_neighbours import list_disconnections, order_connected_projects
-from api.formats.compose.adoption_plan import map_successors
-from api.formats.compose.adoption_search import exclude_same_name_projects
-from api.formats.compose.adoption_sharing import list_uses, map_shared_paths
 from api.formats.compose.translation import translate_stack
 from api.http.errors import Conflict
+from api.stacks.adoption.container_comparison import FIELDS, Compared, ContainerPair, list_differences, list_fields
+from api.stacks.adoption.cut_connections import list_disconnections, order_connected_projects
+from api.stacks.adoption.data_plan import map_successors
+from api.stacks.adoption.images import pin_running_images
+from api.stacks.adoption.planner import list_layer_data_notes, list_replica_notes
+from api.stacks.adoption.project_search import exclude_same_name_projects
+from api.stacks.adoption.shared_data import list_uses, map_shared_paths
 from consensus.store.state import State
-from runtime.adoption.survey import ProjectContainer, ProjectSurvey
+from runtime.adoption.inventory import ProjectContainer, ProjectSurvey
 from runtime.container_access import LayerData
 from runtime.engine.base import Inspection, Mount
 from tests.consensus.making import CLUSTER

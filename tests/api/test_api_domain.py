@@ -8,9 +8,9 @@ import pytest
 
 from consensus import commands as c
 from consensus.model.setting import kinds
-from consensus.queries.certificates import CertificateIndex, list_used_keys, map_desired_domains
-from consensus.queries.domains import get_api_domain
-from hivemind.certificates.agenda import plan_certificates
+from consensus.queries.network.certificates import CertificateIndex, list_used_keys, map_desired_domains
+from consensus.queries.network.domains import get_api_domain
+from hivemind.certificates.renewal_schedule import plan_certificates
 from tests.api.conftest import NOW_S, World
 from tests.api.test_routes_certificates import body, own
 from tests.api.test_scopes import scoped

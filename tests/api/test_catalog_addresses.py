@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from api.formats.catalog.layout import BrokenTemplate
-from api.formats.catalog.templates import list_templates, search_templates
 from api.formats.compose.loader.documents import parse_documents
 from api.formats.compose.loader.errors import ComposeError
+from api.stacks.catalog.layout import BrokenTemplate
+from api.stacks.catalog.templates import list_templates, search_templates
 from tests.api.test_catalog_readers import coolify, dokploy, list_routes, read
 
 MAIN = "${main_domain}"

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from api.formats.catalog import adapting, dokploy, layout
+from api.stacks.catalog import adaptation, dokploy, layout
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.http_route import NO_TIMEOUT, HttpRoute
@@ -54,7 +54,7 @@ async def test_each_invariant_can_fail(monkeypatch: pytest.MonkeyPatch) -> None:
     db = AppSpec(name="db", image="mysql", volumes=[VolumeMount("data", "/var/lib/mysql/data")])
     schedule = BackupSpec(name="s", volume="files", schedule="@daily", target=DirectoryTarget(path="/b"))
     found += find_broken_promises({"db": db}, [VolumePolicy(volume="data", copies=2)], [schedule], [])
-    monkeypatch.setattr(adapting, "remap_ports", lambda *_: None)
+    monkeypatch.setattr(adaptation, "remap_ports", lambda *_: None)
     files = make_template(ports=["2222:22"])
     shop = await Shop().start(files, nodes=1)
     found += (await check_template(shop.world, shop.admin, "team/app", files)).violations

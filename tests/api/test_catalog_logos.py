@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from api.formats.catalog.folders import read_templates
-from api.formats.catalog.logo_files import MAX_BYTES, detect_media_type, embed_logos, find_logos
-from api.formats.catalog.templates import list_templates
+from api.stacks.catalog.folders import read_templates
+from api.stacks.catalog.logo_files import MAX_BYTES, detect_media_type, embed_logos, find_logos
+from api.stacks.catalog.templates import list_templates
 from tests.support.templates import LOGO, make_dokploy, save
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from api.formats.catalog import adapting
+from api.stacks.catalog import adaptation
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.commands import ReportPool, SetBackupPolicy, SetStackBackupSettings
 from consensus.log.features import LEVEL
@@ -45,7 +45,7 @@ def tell(answer: Any) -> str:
 
 async def install_as_released(shop: Shop, **body: Any) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(adapting, "ADAPTED_TEMPLATES", LEVEL + 1)
+        patch.setattr(adaptation, "ADAPTED_TEMPLATES", LEVEL + 1)
         await shop.install(**body)
 
 

@@ -14,15 +14,15 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from api.formats.catalog.folders import read_templates
-from api.formats.catalog.layout import BrokenTemplate
-from api.formats.catalog.merging import merge_texts
-from api.formats.catalog.templates import list_templates
-from api.formats.catalog.values import Values
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.reading import read_project
-from api.formats.compose.stored_variables import write_variables
+from api.formats.compose.stored.stored_variables import write_variables
 from api.http.errors import InvalidRequest
+from api.stacks.catalog.folders import read_templates
+from api.stacks.catalog.layout import BrokenTemplate
+from api.stacks.catalog.merging import merge_texts
+from api.stacks.catalog.templates import list_templates
+from api.stacks.catalog.values import Values
 from tests.support.templates import make_coolify, make_dokploy, save
 
 NOW_S = 1_700_000_000

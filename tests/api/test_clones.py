@@ -12,9 +12,9 @@ from consensus.model.host_access import host_access
 from consensus.model.stack_contents import StackContents
 from consensus.outcomes import Refusal
 from hivemind.backups.verify_plan import ResourceNeeds, plan_test
-from hivemind.orchestrator import placement
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from runtime.node.node_vitals import NodeVitals
+from runtime.node.resource_sample import NodeVitals
 from tests.api.conftest import Client
 from tests.api.populated_world import PopulatedWorld
 from tests.consensus.making import spec

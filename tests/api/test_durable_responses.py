@@ -8,7 +8,7 @@ from consensus import commands as c
 from consensus.commands.volume_group import GroupPlan
 from consensus.model.database import DataFacts
 from consensus.model.node import NodeStatus
-from consensus.queries.durable_responses import list_gated_groups
+from consensus.queries.volumes.durable_responses import list_gated_groups
 from hivemind.cli.output.replication import describe_durability
 from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed
 from tests.api.test_stack_databases import LINE, describe, start, translate, warn

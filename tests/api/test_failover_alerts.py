@@ -9,7 +9,7 @@ from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.copy_record import Comparison, copy_id
 from consensus.model.http_route import HttpRoute
-from hivemind.orchestrator import undo_copies
+from hivemind.orchestrator.stacks import undo_copies
 from tests.api.conftest import NOW_S
 from tests.api.copied_volumes import CopyWorld
 from tests.api.test_scopes import scoped

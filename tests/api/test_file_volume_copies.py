@@ -12,8 +12,9 @@ from api.formats.compose.loader.loading import load
 from consensus import commands
 from consensus.model.copy_record import is_pooled
 from consensus.model.volume_group import StoragePoolReport
-from consensus.queries.volume_groups import find_policy
-from hivemind.orchestrator import placement, replicas
+from consensus.queries.volumes.volume_groups import find_policy
+from hivemind.orchestrator.apps import replicas
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.api.copied_volumes import CopyWorld
 

@@ -14,10 +14,10 @@ from api.views.health_counts import HealthCounts, _is_unhealthy
 from api.views.volume import users_by_volume
 from consensus import commands as c
 from consensus.apply.node import health_word
+from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.model.task import Health
-from consensus.queries.drain import omit_waiting_successors
+from consensus.queries.nodes.drain import omit_waiting_successors
 from consensus.replica.state_machine import StateMachine
-from consensus.rights.reach import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.store.tables import find_namespace
 from tests.consensus.making import running, spec
 from tests.consensus.random_commands import random_command

@@ -16,7 +16,7 @@ from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.outcomes import Refusal
-from consensus.queries.stack_drift import Drift, find_drift, list_drift, take_fingerprints
+from consensus.queries.stacks.stack_drift import Drift, find_drift, list_drift, take_fingerprints
 from tests.api.conftest import Client
 from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, list_runs, push
 

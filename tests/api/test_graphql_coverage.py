@@ -9,10 +9,10 @@ from graphql import GraphQLNonNull, GraphQLObjectType, get_named_type
 from msgspec import inspect
 
 from api.catalog import all_routes
-from api.dispatch.plain_noun import CrudResource
+from api.dispatch.crud_resource import CrudResource
 from api.graphql.schema import schema
 from api.resources.route import Route
-from api.routes.nouns import RESOURCE_TYPES
+from api.routes.resource_types import RESOURCE_TYPES
 
 BYTES = "the response is raw bytes or text"
 ON_DEMAND = "each call needs a request to another node, but queries read only the local replica"

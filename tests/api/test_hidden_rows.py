@@ -11,7 +11,7 @@ from quart.testing.connections import WebsocketResponseError
 from api.catalog import all_routes
 from api.resources.route import Route
 from consensus import commands
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 from consensus.store.tables import NAMESPACED_TABLES
 from runtime.logs.former_container import FormerContainer
 from tests.api.conftest import Client

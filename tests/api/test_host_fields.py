@@ -12,11 +12,12 @@ from quart.testing.connections import WebsocketResponseError
 
 from api.admission.host_access.admission import CHECKS, admit
 from api.admission.host_access.fields import RULES
-from api.admission.host_access.programs import Author
+from api.admission.host_access.privileged_containers import Author
 from api.auth.identity import Identity
 from api.catalog import all_routes
 from api.http.errors import Conflict
 from consensus import commands
+from consensus.authorization.namespace_scope import EVERYWHERE
 from consensus.log.struct_fields import find_structs, list_fields
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec
@@ -27,8 +28,7 @@ from consensus.model.service import ServiceChange
 from consensus.model.side_container import SideContainer
 from consensus.model.volume import Volume
 from consensus.outcomes import Done
-from consensus.rights.reach import EVERYWHERE
-from hivemind.orchestrator.dry_run import dry_run
+from hivemind.orchestrator.placing.dry_run import dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from runtime.engine.image_build import BuildOptions
 

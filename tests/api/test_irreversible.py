@@ -17,7 +17,7 @@ from consensus import commands
 from consensus.apply import copy_record, get_handler
 from consensus.model.copy_record import FoundCopy
 from consensus.model.node import NodeStatus
-from consensus.queries.copy_records import find_live_copy
+from consensus.queries.volumes.copy_records import find_live_copy
 from hivemind.cli.main import cli
 from runtime.volumes.gateway import RESTORE_DUMP
 from tests.api.conftest import Client, World

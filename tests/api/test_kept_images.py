@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from api.deps import ImageUnresolved
-from api.formats.catalog.upgrading import CACHE_S
+from api.stacks.catalog.upgrading import CACHE_S
 from consensus.apply.rollout import MAX_HISTORY_REVISIONS
 from consensus.commands import AdvanceDeployment, DeployNewImages, RecordImageCheck
 from consensus.model.deployment import Move

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from api.catalog import all_routes, all_sockets
-from consensus.rights.access import NAMESPACED, Access
+from consensus.authorization.access import NAMESPACED, Access
 from tests.api.conftest import Client, World
 from tests.api.test_access import concrete
 from tests.api.test_delegation import make_key, make_tenant

@@ -6,8 +6,8 @@ from typing import Any
 
 import yaml
 
-from api.formats.kubernetes.earlier import drop_contributions
 from api.formats.kubernetes.manifests import translate_manifests
+from api.formats.kubernetes.previous_manifests import drop_contributions
 from consensus.model.app_spec import AppSpec
 
 WEB = """

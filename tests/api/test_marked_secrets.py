@@ -17,10 +17,10 @@ from graphql import get_named_type, is_object_type, is_required_argument
 
 from api.catalog import all_routes
 from api.graphql.schema import schema
-from api.routes.nouns import RESOURCE_TYPES
+from api.routes.resource_types import RESOURCE_TYPES
 from consensus.log.struct_fields import find_structs
 from consensus.model.mount_passwords import hide_passwords
-from consensus.queries import sealed
+from consensus.queries.security import sealed
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.test_host_fields import inside
 from tests.api.test_scopes import STREAMS

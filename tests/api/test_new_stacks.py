@@ -11,7 +11,7 @@ from api.formats.detection.description import InspectionRequest
 from api.formats.detection.inspection import describe_checkout
 from consensus.model.build_settings import BuildSettings
 from consensus.model.stack_build import StackBuild
-from hivemind.node.repository_inspection import inspect_checkout
+from hivemind.node.git.repository_inspection import inspect_checkout
 from runtime.user_urls import UserUrls
 from tests.api import conftest
 from tests.api.conftest import Client

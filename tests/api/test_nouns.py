@@ -10,8 +10,8 @@ import pytest
 
 import api.routes
 from api.catalog import all_routes
-from api.dispatch.plain_noun import CrudResource
-from api.routes.nouns import RESOURCE_TYPES
+from api.dispatch.crud_resource import CrudResource
+from api.routes.resource_types import RESOURCE_TYPES
 from api.views.app import AppDetail
 from consensus.commands import AnyCommand
 from consensus.commands.base import CreateRow
@@ -27,7 +27,7 @@ def test_the_routes_of_each_module_are_served(name: str) -> None:
     module = importlib.import_module(f"api.routes.{name}")
     served = {route.name for route in all_routes()}
     missing = [route.name for route in getattr(module, "ROUTES", ()) if route.name not in served]
-    assert not missing, f"api/routes/nouns.py: add {name} to MODULES, or {', '.join(missing)} are not served"
+    assert not missing, f"api/routes/resource_types.py: add {name} to MODULES, or {', '.join(missing)} are not served"
 
 
 @pytest.mark.parametrize("command", CREATED, ids=lambda command: command.__name__)

@@ -30,13 +30,13 @@ from consensus.model.origin import Origin
 from consensus.model.ownership import OWNED_TABLES, DelegateKind
 from consensus.model.pipeline_run import IMAGE, PipelineRunStatus
 from consensus.outcomes import Refusal
-from consensus.queries import owners
-from consensus.queries.delegates import list_delegates
+from consensus.queries.security import owners
+from consensus.queries.security.delegates import list_delegates
 from consensus.store.tables import TABLES
 from hivemind.alerting.notice import build_notice
-from hivemind.exports.following import follow_export
-from hivemind.orchestrator.backups import BackupWatch
-from hivemind.orchestrator.owner_alerts import OwnerWatcher
+from hivemind.exports.reconfiguration import follow_export
+from hivemind.orchestrator.alerts.owner_alerts import OwnerWatcher
+from hivemind.orchestrator.scheduled.backups import BackupWatch
 from tests.api.conftest import Client, World
 from tests.api.test_delegation import make_key
 from tests.api.test_host_fields import inside

@@ -11,7 +11,7 @@ from quart.testing import WebsocketResponseError
 
 from api.app import create_app
 from api.http.proxies import is_sent_in_cleartext
-from consensus.replica.challenges import PREFIX
+from consensus.replica.acme_challenges import PREFIX
 
 OWN, FAR, PROXY = "10.0.0.1", "203.0.113.9", "10.0.0.5"
 TRUSTED = (ip_network("127.0.0.1"), ip_network(PROXY))

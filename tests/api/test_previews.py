@@ -15,10 +15,10 @@ from consensus.model.commit_status import CommitStatus
 from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.preview import ENDED_PREVIEW_TTL_S, name_preview
 from consensus.outcomes import Refusal
-from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.tables import NAMESPACED_TABLES, find_namespace
 from hivemind.credentials.registry_logins import ClusterLogins
-from hivemind.orchestrator import pipelines, previews
+from hivemind.orchestrator.scheduled import pipelines, previews
 from runtime.pipelines.notice import commit_status
 from tests.api.conftest import NOW_S
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from api.views.survival import NodeFailureImpact
+from api.views.failure_impact import NodeFailureImpact
 from api.views.volume import volume_item
 from consensus import commands
 from consensus.encoding.timestamp import format_utc
@@ -16,9 +16,9 @@ from consensus.model.backup import BackupResult, BackupSpec, DirectoryTarget, Du
 from consensus.model.backup_policy import POLICY_ARCHIVE, PointReport
 from consensus.model.database import DataFacts
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.queries.recovery import describe_missing
-from consensus.queries.stranded import describe_stranded
-from hivemind.recovery.lacks import list_lost_with_nodes
+from consensus.queries.backups.recovery import describe_missing
+from consensus.queries.nodes.stranded import describe_stranded
+from hivemind.recovery.missing_resources import list_lost_with_nodes
 from runtime.databases.services import TimeRange
 from runtime.volumes.backups.names import backup_name
 from runtime.volumes.results import StoredBackup

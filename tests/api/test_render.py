@@ -9,14 +9,14 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import make_spec
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.render.manual import keep_manual_changes
 from api.deploy_engine.render.stack import Source, render
 from api.deploy_engine.render.variables import Readings
 from api.deploy_engine.route_guards import find_serving, list_missing_guards
 from api.deploy_engine.settings_patch import StackSettingsChange, patch_settings
 from api.deploy_engine.substitutions import name_references
-from api.deploy_engine.wanted import DesiredObjects
-from api.formats.compose.import_0_7 import _remove_false_references, _remove_settings
+from api.formats.compose.stored.import_0_7 import _remove_false_references, _remove_settings
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import VolumeMount

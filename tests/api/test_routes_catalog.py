@@ -353,10 +353,10 @@ async def test_references_are_not_deployed_by_a_user_who_cannot_fill_them_in() -
 @pytest.mark.slow
 def test_the_readers_are_not_loaded_before_their_first_use() -> None:
     program = (
-        "import sys, api.app, api.catalog; print(*(m for m in sys.modules if m.startswith('api.formats.catalog.')))"
+        "import sys, api.app, api.catalog; print(*(m for m in sys.modules if m.startswith('api.stacks.catalog.')))"
     )
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert done.stdout.split() == ["api.formats.catalog.model"]
+    assert done.stdout.split() == ["api.stacks.catalog.model"]
 
 
 async def test_a_clone_shows_only_a_domain_that_it_serves() -> None:

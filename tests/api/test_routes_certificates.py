@@ -11,8 +11,8 @@ import trio
 from consensus import commands as c
 from consensus.encoding.timestamp import format_utc
 from consensus.model.certificate import CertificateOrder
-from consensus.queries.certificates import CertificateIndex
-from consensus.replica.challenges import AcmeChallenges
+from consensus.queries.network.certificates import CertificateIndex
+from consensus.replica.acme_challenges import AcmeChallenges
 from hivemind.certificates.responder import ChallengeResponder
 from hivemind.certificates.store import ServedCertificates
 from tests.api.conftest import NOW_S, World

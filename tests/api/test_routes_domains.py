@@ -9,7 +9,7 @@ from msgspec.structs import asdict, replace
 from consensus.commands import ReportConditions, ReportDomains
 from consensus.model.domain_health import DomainReport, Trouble
 from consensus.model.node import ConditionKind, NodeCondition
-from consensus.queries.awaited_ports import AwaitedPorts
+from consensus.queries.apps.awaited_ports import AwaitedPorts
 from runtime.health.port_verdict import PortEvaluator, PortTarget
 from tests.api.conftest import NOW_S, World
 from tests.api.test_scopes import scoped

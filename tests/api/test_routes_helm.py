@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from api.formats.helm.keeping import list_objects_to_keep
 from api.formats.helm.releases import Revision
+from api.formats.helm.resource_policy import list_objects_to_keep
 from tests.api.test_scopes import scoped
 
 REPOSITORY = {

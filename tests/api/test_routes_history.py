@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from api.containers.usage_sums import sum_usage
-from runtime.history.usage import Usage, UsageSeries
+from runtime.usage_history.usage import Usage, UsageSeries
 
 
 async def test_apps_are_added_up_over_nodes(admin: Any, world: Any) -> None:

@@ -9,17 +9,17 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from api.resources.mirror_survey import LIST_TIMEOUT_S
+from api.resources.mirror_probes import LIST_TIMEOUT_S
 from consensus import commands
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup import BackupResult, BackupSpec, Dump, S3Target
 from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport
 from consensus.queries.alerts import raise_alert
-from consensus.queries.recovery import describe_missing
-from consensus.queries.stranded import describe_stranded
-from hivemind.recovery.lacks import list_lost_with_nodes
-from runtime.volumes.mirrors.stamps import UNKNOWN_AGE_S
+from consensus.queries.backups.recovery import describe_missing
+from consensus.queries.nodes.stranded import describe_stranded
+from hivemind.recovery.missing_resources import list_lost_with_nodes
+from runtime.volumes.mirrors.lag_clock import UNKNOWN_AGE_S
 from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount
 from tests.api.test_scopes import scoped

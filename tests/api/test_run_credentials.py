@@ -16,10 +16,10 @@ from api.auth import run_tokens
 from api.catalog import all_routes
 from api.serve import serve
 from consensus import commands as c
+from consensus.authorization.access import Access
 from consensus.model.app_spec import AppSpec
 from consensus.model.origin import Origin
 from consensus.outcomes import Refusal
-from consensus.rights.access import Access
 from tests.api.conftest import Client, World
 from tests.api.test_delegation import make_key
 from tests.api.test_routes_stacks import PROJECT, of, put, with_service

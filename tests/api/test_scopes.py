@@ -14,10 +14,10 @@ from quart.testing.connections import WebsocketResponseError
 
 from api.catalog import all_routes
 from api.resources.route import Route, RouteTableError, check
-from api.routes.nouns import RESOURCE_TYPES
+from api.routes.resource_types import RESOURCE_TYPES
 from consensus import commands
+from consensus.authorization.access import NAMESPACED
 from consensus.log.features import LEVEL, NAMES_PER_NAMESPACE
-from consensus.rights.access import NAMESPACED
 from consensus.store.tables import NAMESPACED_TABLES
 from tests.api.conftest import Client, World
 from tests.api.seeding import Seeded

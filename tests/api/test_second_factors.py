@@ -18,8 +18,8 @@ from api.auth import tokens
 from api.auth.identity import ENROLMENT_OPERATIONS
 from api.catalog import all_routes, all_sockets
 from consensus import commands
-from consensus.queries import sealed
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
+from consensus.queries.security import sealed
 from tests.api.conftest import Client, World
 from tests.api.test_access import basic, concrete
 from tests.api.test_delegation import STRONG, make_key

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.substitutions import conceal
-from api.deploy_engine.wanted import DesiredObjects
 from api.formats.helm.charts.model import RenderedChart
 from consensus.model.app_spec import AppSpec
 from consensus.model.secret_references import expand

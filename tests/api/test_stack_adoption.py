@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.formats.compose import deploy_steps
+from api.stacks import deploy_steps
 from consensus import commands
 from consensus.log.features import ADOPTIONS
 from consensus.model.copy_record import is_pooled
-from consensus.queries.hostnames import find_hostname
-from consensus.queries.volume_groups import awaits_pool_move, belongs_in_pool, is_in_pool
-from hivemind.orchestrator.stack_deploys import Step, decide
-from runtime.adoption.survey import FIND_PROJECT, SURVEY_PROJECT, ProjectContainer, ProjectSurvey
+from consensus.queries.apps.hostnames import find_hostname
+from consensus.queries.volumes.volume_groups import awaits_pool_move, belongs_in_pool, is_in_pool
+from hivemind.orchestrator.stacks.stack_deploys import Step, decide
+from runtime.adoption.inventory import FIND_PROJECT, SURVEY_PROJECT, ProjectContainer, ProjectSurvey
 from runtime.engine.base import Inspection, Mount
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.copied_volumes import CopyWorld

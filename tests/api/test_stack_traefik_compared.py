@@ -29,13 +29,13 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from api.formats.compose.traefik_labels import group_options_by_name
+from api.formats.compose.traefik.labels import group_options_by_name
 from consensus.model.http_route import OFF
 from consensus.model.service import Strategy
 from runtime.network.routes import Backend
 from runtime.proxy.config import Access
 from runtime.proxy.htpasswd import parse_users
-from runtime.proxy.plan import Replica, RouteTarget
+from runtime.proxy.route_targets import Replica, RouteTarget
 from tests.api.traefik_files import (
     CASES,
     EVERYDAY,

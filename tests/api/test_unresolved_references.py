@@ -14,8 +14,8 @@ import trio
 import trio.testing
 from msgspec import inspect
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.substitutions import conceal
-from api.deploy_engine.wanted import DesiredObjects
 from api.formats.helm.charts.model import RenderedChart
 from consensus import commands
 from consensus.log.features import LEVEL
@@ -25,8 +25,8 @@ from consensus.model.hook import Hook
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
 from consensus.model.secret import SecretUnavailable
-from consensus.queries.unresolved_references import find_in_fields
-from hivemind.orchestrator.reference_alerts import ReferenceWatcher
+from consensus.queries.apps.unresolved_references import find_in_fields
+from hivemind.orchestrator.alerts.reference_alerts import ReferenceWatcher
 from tests.api.conftest import Client, World
 from tests.api.test_owners import must
 from tests.api.test_previews import Shop, github

@@ -56,8 +56,8 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Defaults, Quotas, Tenant
 from consensus.model.user import ApiKey, Role, User
 from consensus.model.volume import Volume
-from consensus.queries.restores import find_newest_restore
-from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.queries.backups.restores import find_newest_restore
+from consensus.queries.stacks.stack_deploys import find_newest_deploy
 from consensus.store.state import State
 from tests.consensus.making import ADMIN, CLUSTER, facts, spec
 

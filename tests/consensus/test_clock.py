@@ -117,25 +117,29 @@ OWN_CLOCK = {
     "hivemind/cloud/": "signs requests, and reads the providers' answers",
     "hivemind/installation/watcher.py": "runs beside the daemon",
     "hivemind/lifecycle/bootstrap.py": "before there is a cluster",
-    "hivemind/lifecycle/obtain.py": "likewise",
+    "hivemind/lifecycle/node_identity.py": "likewise",
     "hivemind/peer/join.py": "checks a certificate as TLS does",
-    "hivemind/machine/examination.py": "examines the machine's clock",
-    "hivemind/node/predecessors.py": "compares with the time of a file",
+    "hivemind/machine/doctor.py": "examines the machine's clock",
+    "hivemind/node/host/predecessors.py": "compares with the time of a file",
     "hivemind/observability/logs.py": "stamps the lines of this machine",
     "hivemind/recovery/restoring.py": "runs without a daemon",
-    **dict.fromkeys(("hivemind/cli/", "hivemind/watching/", "hivemind/terminal/"), "a client"),
-    **dict.fromkeys(("runtime/engine/", "runtime/gateway/", "runtime/agent.py"), "compares with the engine's times"),
-    **dict.fromkeys(("runtime/node/vitals.py", "runtime/history/sampler.py"), "stamps measurements"),
+    **dict.fromkeys(("hivemind/cli/", "hivemind/progress/", "hivemind/terminal/"), "a client"),
+    **dict.fromkeys(
+        ("runtime/engine/", "runtime/container_gateway/", "runtime/agent.py"), "compares with the engine's times"
+    ),
+    **dict.fromkeys(("runtime/node/resource_sampler.py", "runtime/usage_history/sampler.py"), "stamps measurements"),
     **dict.fromkeys(
         ("runtime/network/", "runtime/proxy/", "runtime/volumes/fence/"), "compares with the kernel or a program"
     ),
-    **dict.fromkeys(("runtime/volumes/sizes.py", "runtime/volumes/tree_copy.py"), "compares with the times of files"),
+    **dict.fromkeys(
+        ("runtime/volumes/sizes.py", "runtime/volumes/copying/tree_copy.py"), "compares with the times of files"
+    ),
     "runtime/volumes/backups/increments.py": "compares with the times of files",
     **dict.fromkeys(("runtime/backups/repository/files.py", "runtime/backups/capture/session.py"), "likewise"),
     "runtime/backups/capture/scan.py": "likewise",
     "runtime/backups/repository/restic/backup.py": "likewise",
     "runtime/volumes/pool/volumes.py": "stamps a file, as the engine does",
-    "runtime/volumes/mirrors/stamps.py": "takes the larger of two clocks' ages",
+    "runtime/volumes/mirrors/lag_clock.py": "takes the larger of two clocks' ages",
     "runtime/request_errors.py": "reads another server's date",
 }
 

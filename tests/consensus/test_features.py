@@ -24,7 +24,7 @@ from consensus.model.task import TaskStatus
 from consensus.outcomes import Done, Refusal
 from consensus.replica.proposer import ClusterProposer, NotAccepted
 from consensus.replica.state_machine import StateMachine
-from hivemind.orchestrator.features import plan
+from hivemind.orchestrator.nodes.features import plan
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
 
 ROTATE = c.RotateTokenKey(b"key", 0.0)

@@ -8,7 +8,7 @@ from consensus import commands as c
 from consensus.log.features import LEVEL
 from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.task import NETWORK_HOLDER, Health, TaskState, TaskStatus
-from consensus.queries.hostnames import find_hostname
+from consensus.queries.apps.hostnames import find_hostname
 from tests.consensus.making import Feed, spec
 
 DATA = {"volumes": [VolumeMount("data", "/data")]}

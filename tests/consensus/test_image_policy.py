@@ -15,7 +15,7 @@ from consensus.model.job import JobSpec
 from consensus.model.security_policy import SecurityPolicy, VulnerabilityException
 from consensus.model.strategy import ABTesting, Simple, Variant
 from consensus.outcomes import Refusal
-from consensus.queries.image_policy import evaluate_images
+from consensus.queries.apps.image_policy import evaluate_images
 from tests.consensus.apply.test_deployment import begin, move
 from tests.consensus.making import Feed, spec
 

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from consensus import commands as c
 from consensus.model.dependency import Dependency
 from consensus.model.mounts import VolumeMount
+from consensus.queries.apps.stop_order import has_dependents
 from consensus.queries.namespaces import NAMED_TABLES
-from consensus.queries.stop_order import has_dependents
-from consensus.queries.volume_groups import list_mounted, list_mounted_with, map_companions
+from consensus.queries.volumes.volume_groups import list_mounted, list_mounted_with, map_companions
 from consensus.replica.state_machine import StateMachine
 from consensus.store import lookups
 from consensus.store.indexes import rebuild_indexes

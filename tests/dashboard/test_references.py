@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import click
 
 from api.catalog import all_routes
+from consensus.authorization.access import NAMESPACED, RESOURCES, VERBS
 from consensus.model.alert import AlertKind
-from consensus.rights.access import NAMESPACED, RESOURCES, VERBS
 from hivemind.cli.main import cli
 from hivemind.dashboard import static_files
 

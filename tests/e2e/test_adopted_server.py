@@ -11,7 +11,7 @@ from contextlib import closing
 
 import pytest
 
-from api.formats.compose.adoption_fields import FIELDS, list_fields
+from api.stacks.adoption.container_comparison import FIELDS, list_fields
 from tests.e2e.compose_server import PROXY, STORE, ComposeServer, forward_to, make_service
 from tests.e2e.lab_cluster import LabCluster
 from tests.lab.lab import Lab

@@ -20,7 +20,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from api.formats import bounded_zstd, go_yaml
-from api.formats.catalog import folders
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.reading import read_project
 from api.formats.helm.charts.chart import read_archive
@@ -28,6 +27,7 @@ from api.formats.helm.charts.child import render_in_child_process
 from api.formats.helm.charts.model import ChartError, ChartRequest
 from api.formats.kubernetes.manifests import translate_manifests
 from api.http.errors import InvalidRequest
+from api.stacks.catalog import folders
 from consensus.encoding import bounded_yaml
 from consensus.model import path_patterns
 from consensus.model.expansion import Allowance, TooLarge
@@ -36,7 +36,7 @@ from hivemind.cli.inputs import spec_file
 from hivemind.deploying.charts import load_values
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.manifests import limit_files, read_documents
-from hivemind.from_checkout.formats import substitute_variables
+from hivemind.git_deploy_worker.formats import substitute_variables
 from runtime.engine.base import ContainerSpec
 from runtime.engine.env_file import with_env_file
 from runtime.engine.errors import InvalidSpec

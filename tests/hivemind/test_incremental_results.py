@@ -24,18 +24,18 @@ from consensus.model.mounts import BindMount, DataMount, VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.service import Strategy
-from consensus.queries.image_updates import list_due_images
-from consensus.queries.volume_groups import list_mounted, map_companions
-from hivemind.certificates import agenda as certificates
-from hivemind.orchestrator import image_updates
-from hivemind.orchestrator.new_versions import NewVersionWatch
+from consensus.queries.apps.image_updates import list_due_images
+from consensus.queries.volumes.volume_groups import list_mounted, map_companions
+from hivemind.certificates import renewal_schedule as certificates
+from hivemind.orchestrator.apps import image_updates
+from hivemind.orchestrator.apps.new_versions import NewVersionWatch
 from hivemind.orchestrator.scheduler import preempt, snapshot
 from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, Reserved, ReservedCache, millis
 from hivemind.orchestrator.volumes.groups import MountLayout
 from runtime.network.dns.clients import Clients
 from runtime.network.route_table import RouteTable
-from runtime.proxy.plan import TargetTable
-from runtime.volumes import host_paths
+from runtime.proxy.route_targets import TargetTable
+from runtime.volumes.mounting import host_paths
 from tests.consensus import random_commands
 from tests.consensus.making import Feed, running, spec
 

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 
 from consensus.model.network import OverlayMode
 from consensus.store.state import State
-from hivemind.orchestrator.dry_run import dry_run
+from hivemind.orchestrator.placing.dry_run import dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.terminal.readable import format_ports
 from runtime.network.dns import names
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.proxy.plan import app_targets
+from runtime.proxy.route_targets import app_targets
 from runtime.tasks.container_spec import Replica, container_spec
 from tests.api.conftest import Client, World
 from tests.support.long_lists import FIELDS, NEVER_LONG, make_body

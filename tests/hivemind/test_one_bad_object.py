@@ -16,16 +16,16 @@ from consensus.model.network import OverlayMode
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.volume import Volume
-from hivemind.certificates.agenda import plan_certificates
+from hivemind.certificates.renewal_schedule import plan_certificates
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.observer import Observer
+from hivemind.orchestrator.nodes.observer import Observer
 from hivemind.orchestrator.plans import Plans
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.isolation import IsolationMembers, Network
 from runtime.network.nft.ruleset import IPV4
 from runtime.network.route_table import RouteTable
-from runtime.proxy.plan import TargetTable
+from runtime.proxy.route_targets import TargetTable
 from tests.consensus.making import Feed, facts, running, spec
 from tests.support.contained import Poison, record_failures
 

@@ -13,7 +13,7 @@ from hivemind.cli.commands.volumes.files import _decrypt, _find_passphrase
 from hivemind.cli.inputs.password_input import read_password
 from hivemind.cli.main import cli
 from hivemind.secret_files import BadSecretFile, list_passphrases, read_passphrase
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 
 SECRET = "correct horse battery staple, grün und lang"
 SAVED = [

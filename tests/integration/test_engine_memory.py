@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.node import engine_memory
+from hivemind.node.host import stored_engine
 from tests.support.apps import NOT_YET, containers, deploy
 from tests.support.cluster import Cluster, Node
 from tests.support.waiting import wait_until
@@ -47,7 +47,7 @@ def test_a_node_waits_for_its_engine_also_with_an_old_data_dir(
         for forgotten in (False, True):
             assert node.sigterm() == 0
             if forgotten:
-                engine_memory.forget(node.data_dir)
+                stored_engine.forget(node.data_dir)
             set_options(node, runtime="auto", docker_host=None)
             monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none.sock")
             node.start()

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.node.address_change import POLL_S, SETTLE_S
+from hivemind.node.host.address_change import POLL_S, SETTLE_S
 from tests.lab.commands import in_netns
 from tests.lab.place import fresh_place
 from tests.lab.switch import Switch

@@ -15,7 +15,7 @@ from consensus.log.features import FINDINGS, LEVEL
 from consensus.raft.snapshot import read_snapshot
 from consensus.replica import snapshot
 from consensus.replica.fingerprint import Fingerprint
-from hivemind.watching.diagnosis import has_finding
+from hivemind.progress.diagnosis import has_finding
 from tests.support.addresses import free_port
 from tests.support.apps import Sleeper, containers, delete, deploy, wait_running
 from tests.support.cluster import Cluster

@@ -24,7 +24,7 @@ import pytest
 
 from consensus.model.copy_record import copy_id
 from hivemind.terminal.remarks import ExitCode
-from runtime.volumes.sealing import MAGIC
+from runtime.volumes.archives.sealing import MAGIC
 from tests.support.apps import containers, deploy, wait_running
 from tests.support.cluster import API_PORT, Cluster, Node
 from tests.support.event_clients import basic

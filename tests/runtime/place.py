@@ -13,7 +13,7 @@ from consensus.model.task import Task
 from runtime.agent import Agent
 from runtime.data_mounts.delivery import DataDelivery
 from runtime.engine.base import Engine
-from runtime.logs.kept_logs import RetainedLogs
+from runtime.logs.retained_logs import RetainedLogs
 from tests.runtime.local_cluster import NODE, LocalCluster
 from tests.support.images import BUSYBOX_IMAGE
 

@@ -8,12 +8,12 @@ import pytest
 import trio
 
 from consensus import commands
-from runtime.gateway.local import NodeContainers
-from runtime.gateway.logs import LogRequest
-from runtime.history.sampler import UsageSampler
-from runtime.history.store import SLOT_S
-from runtime.history.usage import UsageQuery
-from runtime.logs.kept_logs import RetainedLogs
+from runtime.container_gateway.local import NodeContainers
+from runtime.container_gateway.logs import LogRequest
+from runtime.logs.retained_logs import RetainedLogs
+from runtime.usage_history.sampler import UsageSampler
+from runtime.usage_history.store import SLOT_S
+from runtime.usage_history.usage import UsageQuery
 from tests.runtime.local_cluster import NODE
 from tests.runtime.place import Place, all_serving, running, spec_of_web
 

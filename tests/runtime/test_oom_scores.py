@@ -27,7 +27,7 @@ PROTECTED = {
     "runtime/proxy/haproxy.py": "HAProxy carries traffic",
     "runtime/scanning/confinement.py": "runs `true`",
     "runtime/trees.py": "rm",
-    "runtime/volumes/key_derivation.py": "the child sets its own score",
+    "runtime/volumes/archives/key_derivation.py": "the child sets its own score",
     "runtime/volumes/mirrors/freezer.py": "the shell that thaws the containers must not be killed",
     "runtime/volumes/mirrors/programs.py": "btrfs send and receive, which a machine in distress needs most",
     "runtime/volumes/pool/image.py": "mkfs and mount",

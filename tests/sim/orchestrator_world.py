@@ -17,7 +17,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import AnyOutcome
-from consensus.queries.writers import find_contested_volume
+from consensus.queries.volumes.writers import find_contested_volume
 from consensus.replica.proposer import LocalProposer
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps
@@ -253,7 +253,7 @@ class Machinery:
             await self.world.propose(ReportTasks(self.id, [TaskReport(task_id, status)]))
 
     def _awaits_end(self, task_id: str) -> str:
-        """As runtime.volumes.turns: another task that writes to the same volume, and must end first."""
+        """As runtime.volumes.mounting.writer_lock: another task that writes to the same volume, and must end first."""
         state = self.world.fsm.state
         task = state.tasks.get(task_id)
         if task is None or not task.wanted or task.node_id != self.id:

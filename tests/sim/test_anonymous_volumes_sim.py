@@ -28,9 +28,9 @@ from consensus.model.node import NodeStatus, Taint
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.outcomes import Recorded, Refusal
-from consensus.queries.drain import measure_drain_progress
-from hivemind.orchestrator.rescheduling import GRACE_S
-from runtime.volumes import engine_copy
+from consensus.queries.nodes.drain import measure_drain_progress
+from hivemind.orchestrator.nodes.rescheduling import GRACE_S
+from runtime.volumes.copying import engine_copy
 from tests.sim.data_world import DATA, DataWorld
 from tests.support.jumping_clock import clock_without_threads
 

@@ -23,7 +23,7 @@ from consensus.outcomes import Refusal
 from consensus.replica.proposer import Committed
 from hivemind.cloud.driver import InstanceRequest
 from hivemind.cloud.machines import CloudMachines
-from hivemind.cloud.pools.keeper import NodePoolController
+from hivemind.cloud.pools.controller import NodePoolController
 from tests.consensus.making import spec
 from tests.sim.orchestrator_world import Machinery, World
 

@@ -21,7 +21,7 @@ import pytest
 from consensus import commands as c
 from consensus.model.backup import Retention
 from consensus.model.namespace import short
-from consensus.queries.copy_records import find_live_copy, is_lost_or_removed
+from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
 from runtime.volumes import cleaner
 from runtime.volumes.backups.names import backup_name, select_expired, select_volume_backups
 from runtime.volumes.results import VolumeError, VolumeNotHere

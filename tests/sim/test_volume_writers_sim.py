@@ -1,7 +1,7 @@
 """Databases on a cluster whose nodes are lost, drained and cut off, while users change the databases.
 
-Two databases must never write to one volume, and all must run again in the end (consensus/queries/writers.py). A
-failure prints its seed.
+Two databases must never write to one volume, and all must run again in the end (consensus/queries/volumes/writers.py).
+A failure prints its seed.
 """
 
 from __future__ import annotations

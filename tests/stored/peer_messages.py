@@ -31,7 +31,13 @@ from runtime.peers.responses import ErrorFamily
 
 FILE = "peer-messages.json.xz"
 _ROOT = Path(runtime.__file__).parents[1]
-_PEER_MODULES = ("membership.", "hivemind.peer.", "hivemind.cluster.", "runtime.peers.", "runtime.node.vitals")
+_PEER_MODULES = (
+    "membership.",
+    "hivemind.peer.",
+    "hivemind.cluster.",
+    "runtime.peers.",
+    "runtime.node.resource_sampler",
+)
 _PEER_IMPORT = re.compile(r"^from (runtime\.peers|hivemind\.peer|[\w.]+\.wire)\b", re.MULTILINE)
 _DECODING = re.compile(r"_?(convert|Decoder|decode\w*|declare\w*|receive|ask)")
 

@@ -15,8 +15,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hivemind.cli.main import cli
+from runtime.volumes.archives.sealing import Sealer
 from runtime.volumes.backups.dump_format import DumpPacker
-from runtime.volumes.sealing import Sealer
 from tests.hivemind.manual.outside import serve_s3
 from tests.stored import FULLY_RECORDED
 from tests.stored.volume_backups import COMPRESSIONS, FILE, PASSPHRASES, SEGMENT_BYTES, describe_files

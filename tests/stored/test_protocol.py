@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 each_release = pytest.mark.parametrize("release", FULLY_RECORDED, ids=name_folder)
 HARMLESS_TEXTS = {
     # The same text is now composed of two parts.
-    ("consensus.queries.owners.find_owner_fault", "its owner {} lacks permission {}{}"),
+    ("consensus.queries.security.owners.find_owner_fault", "its owner {} lacks permission {}{}"),
     # A part of a regular expression in 0.5.0. Later releases parse escapes in character classes, and that must stay.
     ("consensus.model.path_patterns._translate", "[{}]"),
 }

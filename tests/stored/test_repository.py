@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from tests.stored import WITH_REPOSITORY
 from tests.stored.stack_history import SECRET, VERSIONS, unpack_repository
 from tests.support.simulated.cluster import SimulatedCluster

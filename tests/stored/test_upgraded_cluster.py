@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 from consensus.log.features import LEVEL
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from tests import stored
 from tests.integration.test_stored_state import changed
 from tests.stored import exports

@@ -9,7 +9,7 @@ import httpx2
 import psutil
 
 from consensus.model.findings import ABOUT_PORTS
-from hivemind.watching.diagnosis import has_finding
+from hivemind.progress.diagnosis import has_finding
 from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until
 

@@ -6,7 +6,7 @@ python -m tests.support.brief_cli run …
 from __future__ import annotations
 
 from hivemind.cli.main import main
-from hivemind.watching import app_progress
+from hivemind.progress import app_progress
 
 if __name__ == "__main__":
     app_progress._MIN_UPTIME_S = 0.2

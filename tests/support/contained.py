@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NoReturn
 
-from runtime.supervision.containment import current_component
+from runtime.supervision.error_boundary import current_component
 
 
 class _Recorder:

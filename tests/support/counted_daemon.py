@@ -25,7 +25,7 @@ import api.auth.authenticator
 import api.events.frames
 import consensus.apply.draft
 import hivemind.node.assembly
-import hivemind.node.engine
+import hivemind.node.host.engine
 from consensus.raft import RaftConfig
 from consensus.raft.journal_segments import SEGMENT_BYTES
 from consensus.replica.events import EventLog
@@ -126,7 +126,7 @@ def _write_census(folder: Path) -> None:
 
 if __name__ == "__main__":
     if os.environ.get("ENGINE") == "memory":
-        hivemind.node.engine.select_engine = _select_engine  # type: ignore[attr-defined]
+        hivemind.node.host.engine.select_engine = _select_engine  # type: ignore[attr-defined]
     if os.environ.get("GARBAGE") == "kept":
         heap.tune_garbage_collector = gc.disable
     else:

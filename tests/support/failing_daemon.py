@@ -13,7 +13,7 @@ from pathlib import Path
 import trio
 
 from hivemind.cli.main import main
-from hivemind.node import failure_reporter
+from hivemind.node.monitors import failure_reporter
 from runtime.supervision import failures, restarts
 from runtime.supervision.supervisor import Component, Supervisor
 

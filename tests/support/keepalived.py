@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from hivemind.machine.firewall.reading import find_command
+from hivemind.machine.firewall.inspection import find_command
 
 
 def why_no_keepalived() -> str | None:

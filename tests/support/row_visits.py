@@ -39,7 +39,7 @@ from consensus.store.state import State
 from tests.consensus.making import Feed, facts
 
 Visits = Counter[str]
-"""By the function that made them, as ``consensus/queries/stop_order.py:has_dependents``."""
+"""By the function that made them, as ``consensus/queries/apps/stop_order.py:has_dependents``."""
 CROWDED = ("default", "crowd")
 """The namespaces that grow. The keys of rows are bare in the first, and qualified in the second."""
 FIRST_PORT = 30_000

@@ -11,7 +11,7 @@ from api.catalog import all_routes
 from api.http.responses import Message
 from api.resources.listing import Listing
 from api.resources.route import Route
-from consensus.rights.access import Access
+from consensus.authorization.access import Access
 from scripts.clients import COMMAND, generated, outdated
 from scripts.clients.go_operations import go_operation_files
 from scripts.clients.python_operations import python_operation_files

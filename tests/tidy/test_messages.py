@@ -1,6 +1,6 @@
 """Messages are for people. Programs decide by typed fields, so that any message can be reworded.
 
-Only consensus/model/older_messages.py reads sentences: those of older nodes, which stored nothing else.
+Only consensus/model/legacy_messages.py reads sentences: those of older nodes, which stored nothing else.
 """
 
 import ast
@@ -15,17 +15,17 @@ PARSING = frozenset({"startswith", "endswith", "partition", "rpartition", "split
 MATCHING = frozenset({"match", "fullmatch", "search", "findall", "finditer"})
 _CHOOSES_ADVICE = "chooses a hint for people by the words of engines and programs; nothing else depends on it"
 EXCEPTIONS = {
-    "consensus/model/older_messages.py": "the sentences of older nodes",
+    "consensus/model/legacy_messages.py": "the sentences of older nodes",
     "consensus/queries/alerts.py": "compares an alert with the text that it would have now, whatever the wording",
     "consensus/queries/root_causes.py": "words a report for people from deploys, which store only sentences",
-    "hivemind/watching/diagnosis.py": _CHOOSES_ADVICE,
+    "hivemind/progress/diagnosis.py": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/pages/app/next-step.js": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/parts/alerts.js": _CHOOSES_ADVICE,
     "hivemind/cli/exits.py": "rewords the errors of requests, which are not stored",
     "hivemind/dashboard/static/pages/deploy/compose-files.js": "finds the line that an error of a request names",
     "hivemind/dashboard/static/pages/stacks/atomic.js": "the refusal for a feature level has no code of its own",
     "hivemind/dashboard/static/parts/workloads.js": "nor has the refusal of a preview's settings",
-    "api/formats/compose/routes.py": "a note about a file, which is not stored",
+    "api/formats/compose/extensions/routes.py": "a note about a file, which is not stored",
 }
 NOT_OURS = ("consensus/raft/", "runtime/engine/")
 """Their messages are those of PySyncObj and of container engines."""

@@ -35,10 +35,10 @@ MECHANISMS = {
             "runtime/tasks/driver.py": "operations, which a task's lifecycle starts and cancels",
         },
     ),
-    "a command of the daemon is proposed by the functions of consensus/replica/attempts.py": (
+    "a command of the daemon is proposed by the functions of consensus/replica/background_proposals.py": (
         r"\.propose\(.*\n\s+except ConsensusError",
         {
-            "consensus/replica/attempts.py": "the mechanism",
+            "consensus/replica/background_proposals.py": "the mechanism",
             "api/auth/journal.py": "it names the user as the origin",
             "api/dispatch/idempotency.py": "a user waits for the answer",
             "hivemind/credentials/password_reset.py": "a user waits for the answer",
@@ -52,8 +52,8 @@ MECHANISMS = {
         r"(?<!class )\b(RaiseAlert|raise_alert)\(",
         {
             "consensus/queries/alerts.py": "the mechanism",
-            "hivemind/orchestrator/failed_replicas.py": "adds the last lines of a run to a planned alert",
-            "hivemind/orchestrator/mass_loss.py": "its alert is the record that rescheduling is held",
+            "hivemind/orchestrator/apps/failed_replicas.py": "adds the last lines of a run to a planned alert",
+            "hivemind/orchestrator/nodes/mass_loss.py": "its alert is the record that rescheduling is held",
         },
     ),
 }

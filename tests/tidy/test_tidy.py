@@ -106,7 +106,7 @@ def test_the_swallow_check_itself(code: str, swallowed: bool) -> None:
 def test_a_deploy_needs_no_running_command() -> None:
     """A node deploys pushes without the command line."""
     needs = re.compile(r"click\.(Context|get_current_context|pass_context)")
-    packages = ("hivemind/from_checkout", "hivemind/watching", "hivemind/terminal")
+    packages = ("hivemind/git_deploy_worker", "hivemind/progress", "hivemind/terminal")
     found = [place for place, line in lines(*packages) if needs.search(line)]
     assert not found, ", ".join(found)
 

@@ -39,8 +39,8 @@ EXCEPTIONS = {
     "api/formats/helm/charts/folder.py:_walk": "a chart that lacked a file would delete its objects",
     "consensus/raft/offline.py:copy_to": "no daemon runs, and a copy that lacks a file must fail",
     "hivemind/certificates/lego/program.py:_chown_to_lego_user": "the folder is new, and lego has not started yet",
-    "api/formats/catalog/folders.py:_list_files": "a source with only some of its templates would be wrong",
-    "api/formats/catalog/folders.py:read_templates": "the same",
+    "api/stacks/catalog/folders.py:_list_files": "a source with only some of its templates would be wrong",
+    "api/stacks/catalog/folders.py:read_templates": "the same",
     "hivemind/deploying/build_context.py:list_files": "it hands on only names",
     "runtime/adoption/copies.py:_index": "it lists a new copy, which nothing else changes",
     "runtime/volumes/kept/merging.py:add_missing": "it lists a private folder, which nothing else changes",
@@ -54,12 +54,12 @@ EXCEPTIONS = {
     "runtime/databases/workbench.py:clear": "`remove_tree` accepts a path that is gone",
     "runtime/engine/docker/json_file.py:json_files": "it sorts by names, and readers expect rotation",
     "runtime/engine/process/engine.py:log_files": "readers expect rotation",
-    "runtime/logs/kept_logs.py:_convert": "files vanish only when another reader has converted all of them",
+    "runtime/logs/retained_logs.py:_convert": "files vanish only when another reader has converted all of them",
     "runtime/network/nft/bridge_filter.py:ensure": "the functions that it calls pass over ports that have gone",
     "runtime/volumes/directories.py:remove_left_over": "`_remove` accepts a path that is gone",
-    "runtime/volumes/open_files.py:has_writer": "`_writes` passes over closed descriptors",
+    "runtime/volumes/sync/open_files.py:has_writer": "`_writes` passes over closed descriptors",
     "runtime/volumes/pool/damage.py:_walk": "`_note_damage` passes over vanished files",
-    "runtime/volumes/tree_copy.py:_update_folder": "`_unless_replaced` passes over vanished files",
+    "runtime/volumes/copying/tree_copy.py:_update_folder": "`_unless_replaced` passes over vanished files",
 }
 """Functions whose entries cannot vanish, or whose callers deal with it, each with the reason."""
 

@@ -6,7 +6,7 @@ part of applying a command, so log entries keep their effect and stored objects 
 admission.py  `admit`: the checks for each kind of command, and their error messages
 fields.py     the decision for each field, and the search for restricted values in a spec
 values.py     the allowed values of restricted fields
-programs.py   who may change or exec into containers with node access
+privileged_containers.py  who may change or exec into containers with node access
 indirect.py   commands that affect containers through mounted files and service checks
 delegates.py  who may change the inputs of pipelines with node access
 data.py       who may write a secret or config file that a more privileged object reads

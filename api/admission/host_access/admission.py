@@ -16,7 +16,7 @@ from api.admission.host_access.delegates import authorise_guarded, authorise_ima
 from api.admission.host_access.dumps import authorise_schedule
 from api.admission.host_access.fields import Finding, find_restricted
 from api.admission.host_access.indirect import authorise_indirect_change, refuse_inherited_commands
-from api.admission.host_access.programs import (
+from api.admission.host_access.privileged_containers import (
     Author,
     authorise_control,
     authorise_engine,
@@ -41,10 +41,10 @@ from consensus.model.strategy import Strategy
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal
-from consensus.queries.delegates import has_node_privileges
-from consensus.queries.domains import get_domain_ports, has_domains
-from consensus.queries.endings import count_replicas_at_start, is_stopped
+from consensus.queries.apps.dependencies import count_replicas_at_start, is_stopped
 from consensus.queries.namespaces import list_touched, map_namespaces
+from consensus.queries.network.domains import get_domain_ports, has_domains
+from consensus.queries.security.delegates import has_node_privileges
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 

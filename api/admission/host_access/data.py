@@ -6,9 +6,10 @@ from collections.abc import Iterator
 
 from api.admission.host_access.delegates import authorise_guarded
 from api.admission.host_access.indirect import authorise_indirect_change
-from api.admission.host_access.programs import PERMISSION, Author, authorise_control, authorise_power
+from api.admission.host_access.privileged_containers import PERMISSION, Author, authorise_control, authorise_power
 from api.http.errors import PermissionDenied
 from consensus import commands
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.namespace import short
@@ -17,12 +18,11 @@ from consensus.model.secret_references import VARIABLES_SECRET
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.versions import Versioned
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
-from consensus.queries.delegates import has_node_privileges
+from consensus.queries.apps import data_uses
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.stack_deploys import find_open_deploy
-from consensus.queries.stack_drift import list_members
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.security.delegates import has_node_privileges
+from consensus.queries.stacks.stack_deploys import find_open_deploy
+from consensus.queries.stacks.stack_drift import list_members
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State

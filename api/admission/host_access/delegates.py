@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from api.admission.host_access.programs import Author
+from api.admission.host_access.privileged_containers import Author
 from api.http.errors import PermissionDenied
 from consensus.log.features import OWNERS
 from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
-from consensus.queries import owners
+from consensus.queries.security import owners
 from consensus.store.state import State
 
 

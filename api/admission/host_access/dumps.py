@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from api.admission.host_access.programs import Author, authorise_entry, authorise_power
+from api.admission.host_access.privileged_containers import Author, authorise_entry, authorise_power
 from api.auth.identity import Identity
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.backup import BackupSpec, DumpApproval
-from consensus.queries.dumps import list_node_privileges, list_replicas, map_apps
-from consensus.rights.access import Access, RequiredPermission
+from consensus.queries.backups.dumps import list_node_privileges, list_replicas, map_apps
 from consensus.store.state import State
 
 _EXEC = RequiredPermission(Access.OPERATE, "containers:exec")

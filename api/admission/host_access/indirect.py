@@ -7,7 +7,7 @@ with a health check command that the app's author has never seen.
 
 from __future__ import annotations
 
-from api.admission.host_access.programs import Author, find_powers
+from api.admission.host_access.privileged_containers import Author, find_powers
 from api.http.errors import Conflict, PermissionDenied
 from consensus.model.app_spec import AppSpec
 from consensus.model.engine_support import process_lacks
@@ -15,8 +15,8 @@ from consensus.model.host_access import TRUST_LABEL, is_delegated, is_open_to_ro
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.confinement import is_confined
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.security.confinement import is_confined
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 

@@ -9,9 +9,9 @@ from api.http.errors import Conflict
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.tenant import Use, describe_exceeded_quotas
-from consensus.queries.mirror_quota import count_tenant_use
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.volume_groups import count_copies, make_default_policy
+from consensus.queries.volumes.mirror_quota import count_tenant_use
+from consensus.queries.volumes.volume_groups import count_copies, make_default_policy
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State

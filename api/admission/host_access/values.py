@@ -14,6 +14,8 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
+from consensus.authorization.namespace_scope import NamespaceScope
+from consensus.authorization.scopes import resolve_scope
 from consensus.model.app_spec import Port
 from consensus.model.backup import S3Target
 from consensus.model.container_settings import Ulimit
@@ -26,11 +28,9 @@ from consensus.model.service import ServicePort
 from consensus.model.urls import server_problems
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.domains import get_domain_ports
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.node_addresses import is_node_address
-from consensus.rights.reach import NamespaceScope
-from consensus.rights.scopes import resolve_scope
+from consensus.queries.network.domains import get_domain_ports
+from consensus.queries.network.node_addresses import is_node_address
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State

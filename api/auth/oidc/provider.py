@@ -20,7 +20,7 @@ from api.deps import Deps
 from api.http.errors import AuthenticationFailed, Conflict, Unavailable
 from consensus.model.login_provider import LoginProvider, find_endpoint_problems
 from consensus.model.secret import SecretUnavailable
-from consensus.queries.data_uses import resolve_secret
+from consensus.queries.apps.data_uses import resolve_secret
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 T = TypeVar("T")

@@ -16,7 +16,7 @@ from consensus.model.image_pin import digests_by_image
 from consensus.model.mounts import DataMount
 from consensus.model.spec_merge import Path, apply_changes
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.data_uses import FIELDS, list_data_mounts, map_data_mounts
+from consensus.queries.apps.data_uses import FIELDS, list_data_mounts, map_data_mounts
 
 W = TypeVar("W", bound=WorkloadSpec)
 

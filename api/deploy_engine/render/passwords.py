@@ -8,15 +8,15 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
 from api.deploy_engine.substitutions import decode_text, list_references_of, map_containers
-from api.deploy_engine.wanted import DesiredObjects
 from consensus.model.app_spec import AppSpec
 from consensus.model.database_logins import refer_to_password
 from consensus.model.dependency import Dependency
 from consensus.model.job import JobSpec
 from consensus.model.stack_settings import StackSettings
-from consensus.queries.data_uses import list_data_mounts
+from consensus.queries.apps.data_uses import list_data_mounts
 
 
 def mount_passwords(wanted: DesiredObjects, settings: StackSettings) -> DesiredObjects:

@@ -10,13 +10,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.desired_state import OWNER_LABELS, ComposeContent, DesiredObjects
 from api.deploy_engine.notes import Note
 from api.deploy_engine.render.extensions import extend_service
 from api.deploy_engine.render.passwords import may_wait_for
 from api.deploy_engine.rollback_settings import list_volume_mounts
 from api.deploy_engine.route_guards import find_serving, inherit_guards, list_missing_guards, name_route
 from api.deploy_engine.substitutions import mount_variable, name_references, name_secret
-from api.deploy_engine.wanted import OWNER_LABELS, ComposeContent, DesiredObjects
 from api.specs.image_pins import Pins
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.database import POSTGRES_IMAGES

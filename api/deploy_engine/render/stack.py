@@ -7,12 +7,12 @@ from collections.abc import Collection, Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import OWNER, DesiredObjects
 from api.deploy_engine.notes import Note
 from api.deploy_engine.render.passwords import mount_passwords, refuse_copied_passwords, wait_for_databases
 from api.deploy_engine.render.settings import ServiceSpecs
 from api.deploy_engine.render.variables import Readings, apply_variables
 from api.deploy_engine.substitutions import bind_references, has_reference, list_used_references
-from api.deploy_engine.wanted import OWNER, DesiredObjects
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.database_variables import DATABASE_PREFIX
 from consensus.model.stack_rendering import StoredSource, Unapplied

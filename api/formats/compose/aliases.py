@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import DesiredObjects
 from api.formats.compose.model import ComposeService
 from consensus.model.namespace import NAME_PATTERN
 

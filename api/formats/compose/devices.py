@@ -10,8 +10,8 @@ from typing import Any
 
 from msgspec import Struct
 
+from api.deploy_engine.desired_state import convert_or_note
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import convert_or_note
 from api.formats.compose.model import ComposeDevice, ComposeService
 from consensus.model.devices import ALL, MAX_DEVICES, NVIDIA, is_cdi_name
 from consensus.model.quantity import is_count

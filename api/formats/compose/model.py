@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from api.deploy_engine.wanted import ComposeContent, Texts
+from api.deploy_engine.desired_state import ComposeContent, Texts
 from consensus.model.mounts import DataDirectory
 
 

@@ -7,23 +7,23 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import ComposeContent, DesiredObjects, convert_or_note
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import ComposeContent, DesiredObjects, convert_or_note
 from api.formats.compose.aliases import map_aliases
-from api.formats.compose.databases import add_databases, suggest_databases
-from api.formats.compose.durable_responses import add_durable_responses
-from api.formats.compose.image_updates import add_image_updates
+from api.formats.compose.extensions.databases import add_databases, suggest_databases
+from api.formats.compose.extensions.durable_responses import add_durable_responses
+from api.formats.compose.extensions.image_updates import add_image_updates
+from api.formats.compose.extensions.progress_deadline import add_progress_deadlines
+from api.formats.compose.extensions.routes import RoutedApps, add_routes
+from api.formats.compose.extensions.schedules import drop_server_settings, make_jobs, read_schedules
+from api.formats.compose.extensions.volume_settings import read_volume_policies
 from api.formats.compose.loader.inherited_volumes import inherit_volumes
 from api.formats.compose.model import ComposeProject, ComposeService, ComposeVolume
 from api.formats.compose.networks import Networks, check_addresses, check_drivers
-from api.formats.compose.other_keys import check_keys
-from api.formats.compose.progress_deadline import add_progress_deadlines
-from api.formats.compose.routes import RoutedApps, add_routes
-from api.formats.compose.schedules import drop_server_settings, make_jobs, read_schedules
 from api.formats.compose.service import ServiceTranslator
 from api.formats.compose.shared_network import join_shared_networks
-from api.formats.compose.traefik_static import is_traefik
-from api.formats.compose.volume_settings import read_volume_policies
+from api.formats.compose.traefik.static_config import is_traefik
+from api.formats.compose.unsupported_keys import check_keys
 from api.views.stack import LABEL
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.expansion import Allowance, get_allowance, limit_document

@@ -12,17 +12,17 @@ from typing import Any, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import DesiredObjects
 from api.formats.compose.loader.canonical import convert_deferred
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.references import FieldPath, format_path, map_references
-from api.formats.compose.other_keys import IGNORED_KEYS
+from api.formats.compose.unsupported_keys import IGNORED_KEYS
 from consensus.model.app_spec import AppSpec
 from consensus.model.expansion import limit_document
 from consensus.model.job import JobSpec
 from consensus.model.secret_references import EXPANSION_LIMIT_NAME, describe_exposure, fill, list_variables, mask
-from consensus.queries.unresolved_references import Unresolved
+from consensus.queries.apps.unresolved_references import Unresolved
 
 _UNSELECTED = "x-hivemind-unselected"
 _SERVICES = ("services", _UNSELECTED)

@@ -8,13 +8,13 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine.wanted import DesiredObjects, MountPaths
+from api.deploy_engine.desired_state import DesiredObjects, MountPaths
 from api.formats.compose.aliases import add_aliases
+from api.formats.compose.extensions.schedules import check_schedule_feature_level
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
-from api.formats.compose.schedules import check_schedule_feature_level
 from api.formats.compose.secret_fields import fill_secret_fields
-from api.formats.compose.traefik_service import runs_traefik
+from api.formats.compose.traefik.service_detection import runs_traefik
 from api.formats.compose.volume_names import apply_volume_names
 from api.http.errors import InvalidRequest, UnresolvedReference
 from api.views.stack import (
@@ -25,7 +25,7 @@ from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import ROUTE_RULES
 from consensus.model.namespace import short
 from consensus.model.published_port import PublishedPort
-from consensus.queries.unresolved_references import advise_for_files, describe
+from consensus.queries.apps.unresolved_references import advise_for_files, describe
 from consensus.store.state import State
 from consensus.store.tables import list_keys, list_labelled
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from api.formats.compose.stored_files import is_generated
+from api.formats.compose.stored.stored_files import is_generated
 from api.views.stack import find_files_secret
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL
 from consensus.model.namespace import short
@@ -12,11 +12,11 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import BuildMethod
 from consensus.model.stack_settings import StackSettings
-from consensus.queries.stack_deploys import find_row, list_deploys
-from consensus.queries.stack_drift import list_members
-from consensus.queries.stack_rendering import find_rendering
-from consensus.queries.stack_state import find_current_deploy
-from consensus.queries.unresolved_references import OpenSecret
+from consensus.queries.apps.unresolved_references import OpenSecret
+from consensus.queries.stacks.stack_deploys import find_row, list_deploys
+from consensus.queries.stacks.stack_drift import list_members
+from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 

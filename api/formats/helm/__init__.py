@@ -3,10 +3,10 @@
 charts/          fetches charts and renders them to Kubernetes objects, as ``helm template`` does
 changes.py       executes a release change: pre-hooks, objects, then post-hooks
 decrypted.py     stores the objects that contain decrypted values as secrets
-hiding.py        redacts the values of a release's Secrets in API responses
+secret_redaction.py  redacts the values of a release's Secrets in API responses
 masking.py       masks known secrets in strings and documents
 hooks.py         a chart's hooks, and the order in which they run
-keeping.py       objects that are kept when a release is deleted
+resource_policy.py  objects that are kept when a release is deleted
 releases.py      releases and their revisions; each release is stored as a secret
 repositories.py  chart repositories
 secrets.py       the secrets that store repositories and releases, as Helm does in Kubernetes

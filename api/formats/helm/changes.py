@@ -21,25 +21,18 @@ from msgspec.structs import replace
 from api.deploy_engine.changes import plan_deletions
 from api.deploy_engine.decrypted import name_variables
 from api.deploy_engine.deploying import delete, deploy
+from api.deploy_engine.desired_state import HOOK, OWNER, DesiredObjects, Owner
 from api.deploy_engine.execution import Deployed, DeployedObject
 from api.deploy_engine.notes import Note
 from api.deploy_engine.rendering import Provenance
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.submission import CHART, replanning
-from api.deploy_engine.wanted import HOOK, OWNER, DesiredObjects, Owner
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
-from api.formats.compose.renderings import load_rendering
-from api.formats.compose.stored_variables import list_secret_variables
+from api.formats.compose.stored.renderings import load_rendering
+from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.formats.helm.decrypted import add_derived_secrets, translate_step
 from api.formats.helm.hooks import Hook, group_hooks, is_hook
-from api.formats.helm.keeping import (
-    inherit_kept,
-    is_owned_by,
-    list_objects_to_keep,
-    plan_kept_secret_labels,
-    select_owned_objects,
-)
 from api.formats.helm.releases import (
     ReleaseProgress,
     Revision,
@@ -49,6 +42,13 @@ from api.formats.helm.releases import (
     make_driver_id,
     plan_storage,
     read_progress,
+)
+from api.formats.helm.resource_policy import (
+    inherit_kept,
+    is_owned_by,
+    list_objects_to_keep,
+    plan_kept_secret_labels,
+    select_owned_objects,
 )
 from api.formats.helm.secrets import plan_deletion
 from api.formats.helm.waiting import HookFailed, wait_for_hook, wait_until_ready
@@ -74,10 +74,10 @@ from consensus.model.quantity import duration_s
 from consensus.model.secret import Secret
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
-from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.apps import data_uses
+from consensus.queries.backups.restores import find_open_restore
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.restores import find_open_restore
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled

@@ -7,12 +7,12 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from api.deploy_engine.decrypted import name_variables
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.substitutions import conceal
-from api.deploy_engine.wanted import DesiredObjects
-from api.formats.helm.hiding import select_contained
 from api.formats.helm.releases import Revision
+from api.formats.helm.secret_redaction import select_contained
 from api.formats.kubernetes.manifests import Document, read_metadata
-from consensus.queries.data_uses import list_data_mounts
+from consensus.queries.apps.data_uses import list_data_mounts
 
 
 def translate_step(

@@ -17,12 +17,12 @@ from api.dispatch.call import Call
 from api.formats import bounded_zstd
 from api.formats.helm.secrets import list_secrets
 from api.http.errors import NotFound
+from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.quantity import is_count
 from consensus.model.secret import RELEASE_PREFIX, Secret
 from consensus.model.versions import HELM_KIND
-from consensus.rights.access import Access, RequiredPermission
 from consensus.store.state import State
 
 VIEW_VALUES_PERMISSION = RequiredPermission(Access.OPERATE, "secrets:read")

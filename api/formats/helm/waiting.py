@@ -12,7 +12,7 @@ from api.http.errors import Conflict
 from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus, Run
 from consensus.model.task import TaskState
-from consensus.queries.first_start import describe_failed_start, find_proven_at_s
+from consensus.queries.apps.first_start import describe_failed_start, find_proven_at_s
 from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 from runtime.container_access import LINES, GatewayError, truncate_log_tail

@@ -6,10 +6,10 @@ policies.py      NetworkPolicies
 ingress.py       Ingresses
 annotations.py   decides which Ingress controller annotations can be ignored
 external_auth.py the external authentication annotations of ingress-nginx
-earlier.py       preserves what previously applied Services and other objects added to an app
+previous_manifests.py  preserves what previously applied Services and other objects added to an app
 contents.py      the keys of ConfigMaps and Secrets
 objects.py       structs for the supported fields of Kubernetes objects
-other_fields.py  warnings and refusals for unsupported fields
+unsupported_fields.py  warnings and refusals for unsupported fields
 secret_fields.py substitutes secret variables into the fields that cannot hold references
 storage.py       PersistentVolumes, their claims, and NFS shares
 storage_classes.py  storage classes, which replicate claims to other nodes

@@ -14,7 +14,7 @@ import re
 from collections.abc import Mapping
 
 from api.deploy_engine.notes import Note
-from api.formats.compose.traefik_static import StaticConfig
+from api.formats.compose.traefik.static_config import StaticConfig
 
 NGINX = "nginx.ingress.kubernetes.io/"
 _CONTROLLER = re.compile(

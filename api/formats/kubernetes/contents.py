@@ -8,9 +8,9 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.deploy_engine.wanted import ComposeContent
+from api.deploy_engine.desired_state import ComposeContent
 from api.formats.kubernetes.objects import KeyValueData
-from api.views.on_demand import LazyMapping
+from api.views.lazy_mapping import LazyMapping
 from consensus.model.namespace import name_from, short
 from consensus.model.versions import KEY, OBJECT, Versioned, encode_as_text, find_object_key, version_id
 from consensus.store import lookups

@@ -10,17 +10,10 @@ from typing import Any, TypeVar, cast
 import msgspec
 from msgspec import Struct
 
+from api.deploy_engine.desired_state import ComposeContent, DesiredObjects, convert_or_note
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import ComposeContent, DesiredObjects, convert_or_note
 from api.formats.kubernetes.annotations import refuse_on_service
 from api.formats.kubernetes.contents import Content, Contents, Kind, read_contents
-from api.formats.kubernetes.earlier import (
-    drop_services,
-    extract_fields,
-    keep_routes_and_scaling,
-    keep_services,
-    merge_port,
-)
 from api.formats.kubernetes.ingress import VERSION, merge_routes, translate_ingress
 from api.formats.kubernetes.objects import (
     Budget,
@@ -40,11 +33,18 @@ from api.formats.kubernetes.objects import (
     UpdateSettings,
     Workload,
 )
-from api.formats.kubernetes.other_fields import check_fields
 from api.formats.kubernetes.pod import PodTranslator
 from api.formats.kubernetes.policies import NotCarried, translate_policy
+from api.formats.kubernetes.previous_manifests import (
+    drop_services,
+    extract_fields,
+    keep_routes_and_scaling,
+    keep_services,
+    merge_port,
+)
 from api.formats.kubernetes.storage import make_claimed_volumes, make_share_volume
 from api.formats.kubernetes.storage_classes import StorageClasses
+from api.formats.kubernetes.unsupported_fields import check_fields
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.expansion import Allowance, get_allowance, limit_document, spend

@@ -11,7 +11,7 @@ Labels = dict[str, str | None]
 
 
 class _Object(Struct, frozen=True, kw_only=True, rename="camel"):
-    """Base class of the Kubernetes structs. Fields that they do not declare are handled in other_fields.py."""
+    """Base class of the Kubernetes structs. Fields that they do not declare are handled in unsupported_fields.py."""
 
 
 class OwnerReference(_Object, frozen=True, kw_only=True):

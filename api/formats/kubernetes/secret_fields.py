@@ -12,8 +12,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from api.deploy_engine.wanted import DesiredObjects
 from api.formats.compose.loader.references import FieldPath, format_path, map_references
 from api.formats.kubernetes.manifests import flatten_lists, read_metadata
 from consensus.model.expansion import limit_document

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from api.deploy_engine.wanted import DesiredObjects
+from api.deploy_engine.desired_state import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.kubernetes.contents import Contents, list_existing_contents
 from api.specs.stored_inputs import limit_to_author_permissions
 from consensus.model.versions import Versioned
-from consensus.queries.authors import find_author_permissions
-from consensus.queries.delegates import has_node_privileges
+from consensus.queries.security.authors import find_author_permissions
+from consensus.queries.security.delegates import has_node_privileges
 
 
 def translate_with_stored(

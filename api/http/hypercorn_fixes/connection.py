@@ -1,9 +1,9 @@
 """An HTTP server connection with a deadline on every operation.
 
 hypercorn 0.18 shields its sends without a time limit, so a client that stops reading blocks the shutdown forever. It
-starts no idle timer after a request (see early_answers.py). It also keeps waiting for a request's headers as long as an
-occasional byte arrives. Here, sending, receiving headers and being idle all have deadlines, and `abort` ends everything
-immediately.
+starts no idle timer after a request (see early_responses.py). It also keeps waiting for a request's headers as long as
+an occasional byte arrives. Here, sending, receiving headers and being idle all have deadlines, and `abort` ends
+everything immediately.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from hypercorn.utils import parse_socket_addr
 from msgspec import Struct
 
 from api.http.hypercorn_fixes.app_task import AppTasks
-from api.http.hypercorn_fixes.early_answers import BodyLimit, Http11
+from api.http.hypercorn_fixes.early_responses import BodyLimit, Http11
 from runtime.network.send_queue import widen_send_queue
 
 RECEIVE_BYTES = 64 * 1024

@@ -3,8 +3,8 @@
 Most modules replace PySyncObj's version of one part of the protocol. `fan_out`, `transfer` and `relaying` add features
 that it lacks.
 
-Each module defines a subclass of `Library` that overrides a few private methods. `core.Core` combines these mixins, and
-dispatches each message to the mixin that handles it.
+Each module defines a subclass of `SyncObjBase` that overrides a few private methods. `core.Core` combines these mixins,
+and dispatches each message to the mixin that handles it.
 
 - `elections`: pre-votes, terms in all replies, adaptive timeouts, and tracking of the leader.
 - `log_matching`: a follower truncates its log only on a conflict, and commits only verified entries.

@@ -1,6 +1,6 @@
 """The ``hivemind completion bash|zsh|fish`` command, which prints a shell completion script.
 
-connection/completed_names.py completes the names of resources.
+connection/name_completion.py completes the names of resources.
 """
 
 from __future__ import annotations

@@ -122,7 +122,7 @@ class Session(Struct, frozen=True):
         link = find_link(self.servers, credentials.token if isinstance(credentials, Token) else None)
         if not self.fails_over or link.ca is None:
             return link, None
-        from hivemind.cli.connection.other_nodes import choose_node
+        from hivemind.cli.connection.node_failover import choose_node
 
         return choose_node(link)
 
@@ -268,7 +268,7 @@ def _complete_namespace_name(
     context: click.Context, parameter: click.Parameter, incomplete: str
 ) -> list[CompletionItem]:
     # Imported here, because only completion needs it.
-    from hivemind.cli.connection.completed_names import make_completer
+    from hivemind.cli.connection.name_completion import make_completer
 
     return make_completer("namespace")(context, parameter, incomplete)
 

@@ -2,6 +2,6 @@
 
 generated_groups.py  command groups for simple CRUD resource types
 logs.py              the flags and output of all ``logs`` commands
-rows.py              the flags of all ``ls`` commands, which filter, sort and format the list
+list_view.py         the flags of all ``ls`` commands, which filter, sort and format the list
 verbs.py             commands that send a single request, such as ls, info and delete
 """

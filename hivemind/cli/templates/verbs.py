@@ -10,7 +10,7 @@ import click
 
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.exits import report
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
@@ -91,7 +91,7 @@ def add_request(
             values = {variables[0]: value}
             if method != "DELETE" or path not in _NAMESPACED_PATHS:
                 return shown((await request(client, values)).data)
-            from hivemind.cli.connection.own_namespace import change_in_namespace
+            from hivemind.cli.connection.namespace_guard import change_in_namespace
 
             answer = await change_in_namespace(
                 client, path.format(name=path_part(value)), lambda: request(client, values)

@@ -14,9 +14,9 @@ from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError, Client
 from hivemind.client._async.requests import AsyncRequests
 from hivemind.client.address import path_part
+from hivemind.progress.polling import poll_until
 from hivemind.terminal.progress import show_bar
 from hivemind.terminal.remarks import ExitCode
-from hivemind.watching.polling import poll_until
 
 App = tuple[str, str]
 """An app's namespace and name."""

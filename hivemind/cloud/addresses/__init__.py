@@ -3,8 +3,9 @@
 driver.py    the provider interface: looks up an address and its possible hosts, and reassigns it
 hosts.py     matches cluster nodes to the provider's machines
 plan.py      decides which node should hold an address, or explains why none can
-keeper.py    the leader's controller, which queries the provider and moves addresses
-links.py     runs on every node: adds addresses that arrive without NAT to an interface, and reports to the leader
+controller.py  the leader's controller, which queries the provider and moves addresses
+local_addresses.py  runs on every node: adds addresses that arrive without NAT to an interface, and reports to the
+             leader
 
 hosts.py and plan.py do no I/O. Hivemind never allocates or releases an address, or deliberately leaves one unassigned.
 """

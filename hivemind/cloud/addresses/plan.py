@@ -14,7 +14,7 @@ from msgspec import Struct
 from consensus.model.address import FloatingAddress
 from consensus.model.network import in_ranges
 from consensus.model.node import ConditionKind, Node, NodeStatus
-from consensus.queries.addresses import is_preferred_holder, list_candidates
+from consensus.queries.network.addresses import is_preferred_holder, list_candidates
 from consensus.store.state import State
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
 from hivemind.cloud.addresses.hosts import NodeReport

@@ -16,19 +16,19 @@ from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.node import Node, NodeStatus
 from consensus.model.node_pool import HOURS_PER_MONTH, NodePool, NodePoolReport
 from consensus.queries.alerts import Problem, reconcile_alerts
-from consensus.queries.machine_order import UnreachableCluster, list_reachable_nodes
+from consensus.queries.nodes.machine_request import UnreachableCluster, list_reachable_nodes
 from consensus.store.state import State
-from hivemind.cloud.pools import sizes, trials
-from hivemind.cloud.pools.growth import UnplacedTasks
-from hivemind.cloud.pools.sizes import Types
-from hivemind.cloud.pools.spare import (
+from hivemind.cloud.pools import failure_backoff, node_estimates
+from hivemind.cloud.pools.node_estimates import Types
+from hivemind.cloud.pools.scale_down import (
     ScaleDownSimulation,
     describe_data_at_risk,
     explain_why_kept,
     has_running_jobs,
     keeps_majority,
 )
-from hivemind.orchestrator import mass_loss
+from hivemind.cloud.pools.scale_up import UnplacedTasks
+from hivemind.orchestrator.nodes import mass_loss
 
 _NODES_PER_CONCURRENT_REMOVAL = 5
 """At most one in this many ready nodes is removed at a time."""
@@ -86,7 +86,7 @@ def make_plan(state: State, known: PlannerInputs, memory: PlannerMemory, now_s: 
     pools = [_PoolPlanner(state, known, pool, now_s) for _, pool in sorted(state.node_pools.items())]
     pools.sort(key=lambda pool: (pool.price or math.inf, pool.row.name))
     gone = _replace_lost(state, pools, memory, now_s)
-    waiting = UnplacedTasks(state, sizes.list_expected_nodes(state, known.types), now_s) if pools else None
+    waiting = UnplacedTasks(state, node_estimates.list_expected_nodes(state, known.types), now_s) if pools else None
     for pool in pools:
         assert waiting is not None
         if not pool.has_lost:
@@ -125,7 +125,7 @@ class _PoolPlanner:
         self.present = [each for each in self.machines if each.counts]
         self.count = len(self.present)
         self.joining = sum(not each.node_id for each in self.present)
-        self._trials = trials.evaluate_failures(state, self.machines, now_s)
+        self._trials = failure_backoff.evaluate_failures(state, self.machines, now_s)
         self._offer = known.types.get((row.provider, row.instance_type))
         self._reported = state.pool_reports.get(row.name)
         if self._reported is not None and self._reported.instance_type != row.instance_type:
@@ -203,7 +203,7 @@ class _PoolPlanner:
             self.reasons.append(f"{lacking or f'min is {self.row.min}'}, but {bound}")
 
     def _simulate_new_nodes(self, first: int, count: int) -> list[Node]:
-        return sizes.simulate_new_nodes(self._state, self.row, self._known.types, first, max(0, count))
+        return node_estimates.simulate_new_nodes(self._state, self.row, self._known.types, first, max(0, count))
 
     def _compute_max_machines(self) -> tuple[int, str]:
         """Return the pool's maximum number of machines, and a description of the limit that applies."""
@@ -242,7 +242,7 @@ class _PoolPlanner:
     def news(self) -> ReportNodePool | None:
         """Return a command that records the pool's status, or None if the status is unchanged."""
         row = self.row
-        facts = sizes.estimate_facts(self._state, row.provider, row.instance_type, {})
+        facts = node_estimates.estimate_facts(self._state, row.provider, row.instance_type, {})
         new = NodePoolReport(
             name=row.name,
             message="; ".join((*self.doings, *self.reasons)),
@@ -277,16 +277,16 @@ def _replace_lost(state: State, pools: list[_PoolPlanner], memory: PlannerMemory
             node = state.nodes.get(machine.node_id)
             if node is None:
                 since_s = gone[machine.name] = memory.gone_since.get(machine.name, now_s)
-                if now_s - since_s < trials.JOIN_CONFIRMATION_S:
+                if now_s - since_s < failure_backoff.JOIN_CONFIRMATION_S:
                     continue
                 if data := describe_data_at_risk(state, machine.node_id):
                     pool.reasons.append(f"machine {machine.name} has left, and is not replaced, because {data}")
                 else:
                     pool.delete(machine, "its node has left the cluster")
             elif node.status in (NodeStatus.LOST, NodeStatus.JOINING) and not node.maintenance:
-                if now_s - node.status_since_s < trials.LOST_NODE_TIMEOUT_S:
+                if now_s - node.status_since_s < failure_backoff.LOST_NODE_TIMEOUT_S:
                     continue
-                minutes = round(trials.LOST_NODE_TIMEOUT_S / 60)
+                minutes = round(failure_backoff.LOST_NODE_TIMEOUT_S / 60)
                 if data := describe_data_at_risk(state, node.id):
                     pool.reasons.append(f"machine {machine.name} is lost, and not replaced, because {data}")
                 else:

@@ -11,5 +11,5 @@ affinity.py      scores nodes by service affinity
 node_metrics.py  load and network distance of nodes, from gossip
 preempt.py       chooses the lower-priority tasks to preempt
 balance.py       finds a running replica that would be better placed on another node
-impossible.py    detects tasks that no node could run even if it were empty
+unschedulable.py  detects tasks that no node could run even if it were empty
 """

@@ -23,9 +23,9 @@ from consensus.model.node import Node, NodeStatus
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.task import Health, Task
 from consensus.model.workload import has_untolerated_taint
-from consensus.queries.endpoints import is_reached_at_own_nodes
-from consensus.queries.isolation_needs import needs_isolation
-from consensus.queries.writers import list_single_writer_volumes
+from consensus.queries.network.endpoints import is_reached_at_own_nodes
+from consensus.queries.network.isolation_needs import needs_isolation
+from consensus.queries.volumes.writers import list_single_writer_volumes
 from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.persistent_map import Map
 from consensus.store.state import State

@@ -17,7 +17,7 @@ from consensus.model.resources import Resources
 from consensus.model.scheduling import SchedulerSettings
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from runtime.supervision.containment import report_error
+from runtime.supervision.error_boundary import report_error
 
 _NONE: Map[str, None] = Map()
 _NO_PORTS: frozenset[HostPort] = frozenset()

@@ -18,9 +18,9 @@ from consensus.model.engine_support import process_lacks
 from consensus.model.namespace import short
 from consensus.model.node import HostPort
 from consensus.model.workload import Toleration
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.isolation_needs import name_bypass, name_required_guard
-from consensus.queries.volume_groups import can_have_pool
+from consensus.queries.network.isolation_needs import name_bypass, name_required_guard
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.volume_groups import can_have_pool
 from consensus.store.state import State
 
 

@@ -15,7 +15,7 @@ from consensus.model.host_access import TRUST_LABEL, is_open_to_roles
 from consensus.model.node import TENANT_LABEL, ConditionKind, HostPort, NodeStatus, format_node_ids
 from consensus.model.quantity import size_text
 from consensus.model.workload import Toleration, has_untolerated_taint
-from consensus.queries.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
+from consensus.queries.network.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
 from hivemind.orchestrator.scheduler.capacity import Candidate, millis
 from hivemind.orchestrator.scheduler.demand import Demand, Guard, PoolNeed
 

@@ -1,9 +1,9 @@
 """Preemption: stops lower-priority tasks to free capacity for a higher-priority task.
 
 For each task, the scheduler chooses the node where the fewest and lowest-priority tasks have to stop. The preempted
-tasks are replaced by new, pending replicas (`hivemind.orchestrator.replicas`). While they are stopping, the capacity
-that they free is reserved for the preempting task, so that no other task takes it. Replicas that are initializing their
-data are never preempted.
+tasks are replaced by new, pending replicas (`hivemind.orchestrator.apps.replicas`). While they are stopping, the
+capacity that they free is reserved for the preempting task, so that no other task takes it. Replicas that are
+initializing their data are never preempted.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from consensus.model.node import Node
 from consensus.model.priority import DEFAULT
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.task import Task
-from consensus.queries.data_holds import is_held
+from consensus.queries.volumes.data_holds import is_held
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved, ReservedCache, millis

@@ -15,13 +15,13 @@ from consensus.model.node import HostPort, Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
 from consensus.model.task import Task
-from consensus.queries.adoptions import find_open_adoption
-from consensus.queries.confinement import is_confined
-from consensus.queries.devices import map_device_holders
-from consensus.queries.endpoints import is_reached_at_own_nodes
-from consensus.queries.isolation_needs import needs_isolation
-from consensus.queries.replica_volumes import find_foreign_volume, list_pending_pooled_volumes
-from consensus.queries.volume_moves import find_resuming_node
+from consensus.queries.apps.devices import map_device_holders
+from consensus.queries.network.endpoints import is_reached_at_own_nodes
+from consensus.queries.network.isolation_needs import needs_isolation
+from consensus.queries.security.confinement import is_confined
+from consensus.queries.stacks.adoptions import find_open_adoption
+from consensus.queries.volumes.replica_volumes import find_foreign_volume, list_pending_pooled_volumes
+from consensus.queries.volumes.volume_moves import find_resuming_node
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity

@@ -9,6 +9,6 @@ handovers.py  plans moves for drains and into the storage pool, and cancels move
 leases.py     tracks the writer leases granted in one Raft term
 failover.py   decides when a lost writer is replaced, and by which mirror
 durable_alerts.py  alerts when no mirror confirms the writes behind durable responses
-keeper.py     runs the modules above while this node is the leader, and grants leases
+controller.py  runs the modules above while this node is the leader, and grants leases
 growth.py     adds a volume's first mirror once the cluster is large enough
 """

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 from consensus.model.alert import Severity
 from consensus.queries.alerts import Problem
-from consensus.queries.copy_records import is_lost_or_removed
-from consensus.queries.durable_responses import explain_out_of_sync, list_gated_groups, requires_mirror
-from consensus.queries.volume_groups import has_lost_writer
+from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.durable_responses import explain_out_of_sync, list_gated_groups, requires_mirror
+from consensus.queries.volumes.volume_groups import has_lost_writer
 from consensus.store import lookups
 from consensus.store.state import State
 

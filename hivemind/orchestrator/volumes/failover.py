@@ -16,10 +16,10 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import format_for_command, short
 from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, Failover, Promotion, VolumeGroup
-from consensus.queries.architectures import has_different_architecture
-from consensus.queries.durable_responses import explain_missing_writes
-from consensus.queries.stranded import suggest_kept_copy, suggest_recovery
-from consensus.queries.volume_groups import explain_held_failover, explain_outage, is_damaged, merge_policies
+from consensus.queries.nodes.stranded import suggest_kept_copy, suggest_recovery
+from consensus.queries.volumes.architectures import has_different_architecture
+from consensus.queries.volumes.durable_responses import explain_missing_writes
+from consensus.queries.volumes.volume_groups import explain_held_failover, explain_outage, is_damaged, merge_policies
 from consensus.store.state import State
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus

@@ -22,8 +22,8 @@ from consensus.model.setting import section_of
 from consensus.model.volume_group import MIN_NODES_TO_FENCE, Mirror, VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.copy_records import is_lost_or_removed, is_member
-from consensus.queries.volume_groups import (
+from consensus.queries.volumes.copy_records import is_lost_or_removed, is_member
+from consensus.queries.volumes.volume_groups import (
     belongs_in_pool,
     can_have_pool,
     explain_unfenceable,
@@ -43,7 +43,7 @@ from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.volumes import handovers
 from hivemind.orchestrator.volumes.durable_alerts import has_single_reachable_copy
 from hivemind.orchestrator.volumes.hosts import HostEvaluator
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 
 _MAX_LISTED_VOLUMES = 5
 

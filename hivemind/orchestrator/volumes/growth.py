@@ -15,8 +15,8 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.node import Node
 from consensus.model.volume_group import MIN_NODES_TO_FENCE
-from consensus.queries.volume_groups import count_pool_hosts, find_zone, has_pools_for_failover, may_add_replica
-from consensus.replica.attempts import try_command
+from consensus.queries.volumes.volume_groups import count_pool_hosts, find_zone, has_pools_for_failover, may_add_replica
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store import lookups
@@ -26,7 +26,7 @@ from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.volumes.groups import MountLayout
 from hivemind.orchestrator.volumes.hosts import HostEvaluator
 from runtime.peers.nodes import Nodes
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 from runtime.volumes.gateway import POOL_CAPACITY, USAGE
 from runtime.volumes.results import VolumeError
 

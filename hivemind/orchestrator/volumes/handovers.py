@@ -15,9 +15,9 @@ from consensus.log.features import WRITERS_STAY_UP
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
-from consensus.queries.copy_records import is_lost_or_removed
-from consensus.queries.drain import count_available
-from consensus.queries.volume_groups import (
+from consensus.queries.nodes.drain import count_available
+from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.volume_groups import (
     belongs_in_pool,
     can_have_pool,
     is_damaged,
@@ -27,7 +27,7 @@ from consensus.queries.volume_groups import (
     list_task_groups,
     merge_policies,
 )
-from consensus.queries.volume_moves import follows_drain
+from consensus.queries.volumes.volume_moves import follows_drain
 from consensus.store.state import State
 from hivemind.orchestrator.volumes.hosts import HostEvaluator
 

@@ -13,10 +13,10 @@ from consensus.model.node import Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.architectures import has_database, has_different_architecture
-from consensus.queries.confinement import is_confined
-from consensus.queries.isolation_needs import needs_isolation
-from consensus.queries.volume_groups import can_have_pool, explain_per_node_data
+from consensus.queries.network.isolation_needs import needs_isolation
+from consensus.queries.security.confinement import is_confined
+from consensus.queries.volumes.architectures import has_database, has_different_architecture
+from consensus.queries.volumes.volume_groups import can_have_pool, explain_per_node_data
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import Candidate, ReservedCache, millis
 from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports

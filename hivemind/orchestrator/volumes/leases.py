@@ -13,8 +13,8 @@ import math
 from collections.abc import Mapping
 
 from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, VolumeGroup
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.volume_groups import find_group, merge_policies
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.volume_groups import find_group, merge_policies
 from consensus.store.state import State
 
 _LOW_LAG_PERIOD_S = 10.0

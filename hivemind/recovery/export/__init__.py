@@ -1,11 +1,11 @@
 """Read the backups in a directory or a bucket without a daemon, for ``hivemind backup export``.
 
 Everything in the backup location is untrusted. To add a kind of recovery point, subclass `Point` and return it from
-`finding`.
+`point_selection`.
 
 location.py    finds the right passphrase for a location's objects, and translates read errors
 point.py       the interface that all kinds of recovery point implement
-finding.py     lists the recovery points in a location, and chooses one
+point_selection.py  lists the recovery points in a location, and chooses one
 volumes.py     exports volume archives, incremental backups and database dumps
 wal.py         exports a PostgreSQL base backup with the WAL that follows it
 stacks.py      exports a stack's recovery point as a compose project

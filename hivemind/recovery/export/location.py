@@ -11,10 +11,10 @@ from runtime.backups.repository.errors import NoRepository, WrongPassphrase
 from runtime.backups.repository.key_file import read_key_file
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.sealed_store import CLUSTERS
-from runtime.volumes.archive import ArchiveError
+from runtime.volumes.archives.archive import ArchiveError
+from runtime.volumes.backups.encrypted_chunks import read_stored
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.store import BackupStore, StoreError
-from runtime.volumes.backups.stored_pieces import read_stored
 from runtime.volumes.results import ArchiveRefused, VolumeError
 
 

@@ -16,7 +16,7 @@ import trio
 from hivemind.recovery.export.location import Passphrase, translate_read_errors
 from hivemind.recovery.export.outputs import create_directory, create_file
 from hivemind.recovery.export.point import ExportError, FileMetadata, Point, Summary, Write
-from runtime.volumes.archive import (
+from runtime.volumes.archives.archive import (
     CHUNK_BYTES,
     PeekableReader,
     check_archive,
@@ -25,13 +25,13 @@ from runtime.volumes.archive import (
     translate_archive_errors,
     walk_archive,
 )
+from runtime.volumes.archives.tar_reader import find_time_ns
+from runtime.volumes.archives.tar_writer import XATTR_PAX_PREFIX
 from runtime.volumes.backups.dump_format import check_dump, unpack_dump
+from runtime.volumes.backups.encrypted_chunks import read_stored
 from runtime.volumes.backups.increments import DATA_FOLDER, Increments
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.names import parse_name
-from runtime.volumes.backups.stored_pieces import read_stored
-from runtime.volumes.tar_reader import find_time_ns
-from runtime.volumes.tar_writer import XATTR_PAX_PREFIX
 from runtime.volumes.thread_streams import ThreadReader
 
 T = TypeVar("T")

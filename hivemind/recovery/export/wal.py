@@ -21,10 +21,10 @@ from hivemind.recovery.export.point import ExportError, FileMetadata, Point, Sum
 from hivemind.recovery.export.volumes import FilesPoint
 from runtime.databases.catalog import BaseFacts, Chain, Chunk, Entry
 from runtime.databases.positions import Timeline, floor_to_segment, format_history, name_history, name_segment
-from runtime.volumes.archive import CHUNK_BYTES, ArchiveError
+from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError
 from runtime.volumes.backups.dump_format import unpack_dump
+from runtime.volumes.backups.encrypted_chunks import read_stored
 from runtime.volumes.backups.store import BackupStore
-from runtime.volumes.backups.stored_pieces import read_stored
 
 VOLUME, WAL = "volume", "wal"
 _MAX_OBJECT_BYTES = 16 << 20

@@ -14,13 +14,13 @@ from typing import TypeVar
 import trio
 
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.queries.stack_backups import get_stack_backup
+from consensus.queries.backups.stack_backups import get_stack_backup
 from consensus.replica.state_machine import StateMachine
 from runtime.backups.capture import services
 from runtime.backups.capture.services import Opening, Progress, Step, VolumeFacts
 from runtime.backups.capture.session import CaptureDeps, Session
 from runtime.peers.nodes import Nodes
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import BackupStoreFailed, VolumeBusy, VolumeError
 

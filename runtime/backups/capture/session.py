@@ -39,7 +39,7 @@ from runtime.volumes.backups.slots import Slots
 from runtime.volumes.backups.volume_backups import SnapshotObserver
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
-from runtime.volumes.mirrors.instants import Source, try_consistent_snapshots
+from runtime.volumes.mirrors.consistent_snapshots import Source, try_consistent_snapshots
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import remove_tree
 from runtime.volumes.results import DumpFailed, VolumeBusy

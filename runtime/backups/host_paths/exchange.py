@@ -21,10 +21,10 @@ from consensus.model.namespace import name_from
 from runtime.backups.host_paths.access import WORK_PREFIX, ResolvedHostPath, hide_work, open_directory
 from runtime.backups.restore.excluded_files import keep_excluded
 from runtime.trees import remove_tree
-from runtime.volumes.attributes import attributes
+from runtime.volumes.archives.attributes import attributes
+from runtime.volumes.copying.tree_copy import apply_metadata
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError
-from runtime.volumes.tree_copy import apply_metadata
 
 NEW, BEFORE = "new-", "before-"
 _PARTIAL = ".partial"

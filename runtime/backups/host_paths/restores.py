@@ -21,7 +21,7 @@ from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, descr
 from runtime.backups.repository.restic.restoring import is_resumable
 from runtime.backups.restore.excluded_files import warn_of_unkept
 from runtime.node import disks
-from runtime.volumes.archive import contents
+from runtime.volumes.archives.archive import contents
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError, VolumeStorageFull
 

@@ -16,7 +16,7 @@ wal            the WAL archive folder, and which recovery points are its base ba
 names          the names of image blobs and base backups
 inventory      lists a stack's objects, including tombstones and orphans
 expiry         deletes expired recovery points and their data
-survey         finds damaged recovery points
+integrity_check  finds damaged recovery points
 last_check     limits full walks over all directory trees to one a day
 findings       the damaged points and orphaned data that an integrity check reports
 unreadable     distinguishes an unreadable object from a store that is down

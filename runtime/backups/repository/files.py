@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from consensus.model.recovery_point import BlockSource, StoredData
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.sealed_store import SealedStore
-from runtime.volumes.archive import CHUNK_BYTES, ArchiveError, contents, write_archive
+from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, contents, write_archive
 from runtime.volumes.backups.increment_format import IncrementWriter, Index, rebuild_tar
 from runtime.volumes.thread_streams import iterate_in_thread, open_chunks, produce_in_thread, read_ahead
 

@@ -14,7 +14,7 @@ from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
 from runtime.backups.repository.errors import NoRepository, RepositoryDamaged, WrongPassphrase
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_start, write_bytes
 

@@ -56,6 +56,7 @@ from runtime.backups.repository.expiry import (
 from runtime.backups.repository.files import FilesBackup, Progress, check_objects, name_object, read_tar
 from runtime.backups.repository.findings import Findings
 from runtime.backups.repository.image_blobs import ImageBlobs
+from runtime.backups.repository.integrity_check import StackIntegrityCheck
 from runtime.backups.repository.inventory import DAMAGED, EXPECTED, FAILED, StackFolders
 from runtime.backups.repository.last_check import LastCheck, is_due, is_small
 from runtime.backups.repository.manifests import Manifests, PointListing, name_manifest
@@ -68,8 +69,7 @@ from runtime.backups.repository.restic.restoring import restore_snapshot
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS
 from runtime.backups.repository.sealed_store import CLUSTERS, MAX_OBJECT_BYTES, SealedStore
 from runtime.backups.repository.snapshots import ResticStores, hash_passphrase
-from runtime.backups.repository.survey import StackIntegrityCheck
-from runtime.volumes.archive import CHUNK_BYTES, ArchiveError, compress_chunks, unpack_tar
+from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, compress_chunks, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
 from runtime.volumes.backups.retries import fail_fast, tolerate_refusal

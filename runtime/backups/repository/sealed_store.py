@@ -14,10 +14,10 @@ from typing import IO, cast
 from consensus.model.recovery_point import OBJECT_NAME
 from runtime.backups.repository.errors import ObjectCorrupt, ObjectLost, RepositoryDamaged
 from runtime.backups.repository.unreadable import read_confirmed, rule_out_outage
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
+from runtime.volumes.backups.encrypted_chunks import write_stored
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_start, write_bytes
-from runtime.volumes.backups.stored_pieces import write_stored
 from runtime.volumes.results import StoredBackup
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 

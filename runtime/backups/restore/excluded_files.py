@@ -15,9 +15,9 @@ from pathlib import Path
 
 from consensus.model.backup_selection import FileFilter
 from runtime.backups.repository.errors import describe_paths
-from runtime.volumes.attributes import attributes
-from runtime.volumes.tar_writer import OpenFolder, find_data_regions
-from runtime.volumes.tree_copy import apply_metadata
+from runtime.volumes.archives.attributes import attributes
+from runtime.volumes.archives.tar_writer import OpenFolder, find_data_regions
+from runtime.volumes.copying.tree_copy import apply_metadata
 
 _DRAFT = ".hivemind-keeping"
 _FICLONE = 0x40049409

@@ -21,10 +21,10 @@ from consensus.model.quantity import size_text
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import Restore, VolumeRestore
 from consensus.model.task import TaskState
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.dumps import list_replicas
-from consensus.queries.restores import find_volume, find_volume_key, has_data
-from consensus.queries.stack_deploys import find_row
+from consensus.queries.backups.dumps import list_replicas
+from consensus.queries.backups.restores import find_volume, find_volume_key, has_data
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.volumes.copy_records import find_live_copy
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, describe_paths
 from runtime.backups.repository.repository import Repository
@@ -34,16 +34,16 @@ from runtime.databases.point_replay import plan_replay, run_replay
 from runtime.databases.workbench import Workbench
 from runtime.engine.base import VolumeState
 from runtime.node import disks
-from runtime.volumes.archive import contents
+from runtime.volumes.archives.archive import contents
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.dump_restores import inspect_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
+from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool import btrfs
-from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import DumpFailed, VolumeNotHere, VolumeStorageFull
-from runtime.volumes.sync_base import write_base
+from runtime.volumes.sync.sync_base import write_base
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 

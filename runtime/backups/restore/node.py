@@ -16,15 +16,15 @@ from consensus.commands import BeginFetch, ReportFetch, ReportHostPath
 from consensus.model.recovery_point import NoSuchPoint
 from consensus.model.restore import PathRestore, Restore, RestoreStatus, VolumeRestore
 from consensus.outcomes import Refusal
-from consensus.queries.restores import list_open_restores, list_running_tasks
-from consensus.replica.attempts import retry_until_committed, try_command
+from consensus.queries.backups.restores import list_open_restores, list_running_tasks
+from consensus.replica.background_proposals import retry_until_committed, try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store import lookups
 from runtime.backups.host_paths.restores import PathRestorer
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.restore.fetch import Fetcher, FetchProgress
-from runtime.supervision.containment import report_error
+from runtime.supervision.error_boundary import report_error
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.backups.slots import Slots
 from runtime.volumes.backups.store import StoreError

@@ -74,8 +74,8 @@ from runtime.engine.docker.values import (
 from runtime.engine.docker.volume_access import set_access
 from runtime.engine.docker.workspaces import DockerWorkspaces
 from runtime.engine.docker_api import Docker, DockerConnectionError, DockerError
-from runtime.engine.docker_api.answers import Volume, Volumes, decoded
 from runtime.engine.docker_api.multiplexed import Message
+from runtime.engine.docker_api.responses import Volume, Volumes, decoded
 from runtime.engine.docker_api.streams import ResponseStream
 from runtime.engine.env_file import with_env_file
 from runtime.engine.errors import (
@@ -91,7 +91,7 @@ from runtime.engine.errors import (
 )
 from runtime.engine.registry_login import RegistryLogin
 from runtime.engine.reserve import Reserve
-from runtime.history import process_trees
+from runtime.usage_history import process_trees
 
 T = TypeVar("T")
 _PARALLEL_INSPECTS = 8

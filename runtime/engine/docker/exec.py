@@ -6,8 +6,8 @@ import anyio
 
 from runtime.container_access import LogStreamName
 from runtime.engine.docker.errors import translate_docker_errors
-from runtime.engine.docker_api.answers import ExecState, decoded
 from runtime.engine.docker_api.exec import Exec, Stream
+from runtime.engine.docker_api.responses import ExecState, decoded
 from runtime.engine.errors import EngineError, EngineUnavailable
 
 _END_OF_FILE = b"\x04"

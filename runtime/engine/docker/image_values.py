@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from consensus.model.image import ImageFound, repository
 from runtime.engine.base import ImageHealthCheck, ImageLayer, ImageRef, PullProgress, StoredImage
-from runtime.engine.docker_api.answers import (
+from runtime.engine.docker_api.responses import (
     Distribution,
     Healthcheck,
     Image,

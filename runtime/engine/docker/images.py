@@ -29,8 +29,8 @@ from runtime.engine.docker.image_values import (
 from runtime.engine.docker.registry import digest_of
 from runtime.engine.docker.values import engine_info
 from runtime.engine.docker_api import Docker, DockerConnectionError, DockerError
-from runtime.engine.docker_api.answers import ContainerSummary, decoded
 from runtime.engine.docker_api.multiplexed import Message
+from runtime.engine.docker_api.responses import ContainerSummary, decoded
 from runtime.engine.emulation import emulated_architectures
 from runtime.engine.errors import (
     EngineBusy,

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from runtime.engine.docker.errors import CONTAINER_ERRORS, translate_docker_errors
 from runtime.engine.docker_api import Docker, DockerError
-from runtime.engine.docker_api.answers import Container, Network, Subnet, decoded
+from runtime.engine.docker_api.responses import Container, Network, Subnet, decoded
 
 _BRIDGE_NAME = "com.docker.network.bridge.name"
 _MTU = "com.docker.network.driver.mtu"

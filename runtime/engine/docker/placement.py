@@ -9,8 +9,8 @@ from typing import Any
 import structlog
 
 from runtime.engine.docker_api import Docker, DockerError
-from runtime.engine.docker_api.answers import Container, Isolation, decoded
 from runtime.engine.docker_api.containers import DockerContainer
+from runtime.engine.docker_api.responses import Container, Isolation, decoded
 from runtime.engine.reserve import CgroupPlacement, Limits, Reserve
 
 log = structlog.get_logger()

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from runtime.engine.docker.errors import translate_docker_errors
 from runtime.engine.docker_api import Docker, DockerError
-from runtime.engine.docker_api.answers import Image, decoded
 from runtime.engine.docker_api.errors import DockerConnectionError
+from runtime.engine.docker_api.responses import Image, decoded
 from runtime.engine.errors import EngineUnavailable, ImageNotFound, ImagePullFailed
 from runtime.engine.registry_login import RegistryLogin
 

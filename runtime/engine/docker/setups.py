@@ -11,7 +11,7 @@ from typing import Any
 from msgspec import Struct, field
 
 from runtime.engine.base import ContainerSetup, Mount
-from runtime.engine.docker_api.answers import MountPoint, decoded
+from runtime.engine.docker_api.responses import MountPoint, decoded
 
 
 class _RestartPolicy(Struct, rename="pascal"):

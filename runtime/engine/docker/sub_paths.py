@@ -18,7 +18,7 @@ from runtime.engine.base import Mount, VolumeState
 from runtime.engine.docker.values import volume_state
 from runtime.engine.docker.volume_access import is_reachable, make_from_archive
 from runtime.engine.docker_api import Docker
-from runtime.engine.docker_api.answers import Volume, decoded
+from runtime.engine.docker_api.responses import Volume, decoded
 from runtime.engine.errors import InvalidSpec
 from runtime.engine.sub_directories import make_sub_directory
 

@@ -30,7 +30,7 @@ from runtime.engine.base import (
     VolumeState,
     find_bound_path,
 )
-from runtime.engine.docker_api.answers import (
+from runtime.engine.docker_api.responses import (
     ClockAndLogInfo,
     Container,
     ContainerSummary,

@@ -16,7 +16,7 @@ network_stream
 streams       streaming responses: JSON documents, log frames and bytes
 multiplexed   parses the frames of stdout and stderr, and splits them into lines
 raw_body      reads chunked bodies faster than h11 does
-answers       the types of the API's responses, and their validation
+responses     the types of the API's responses, and their validation
 times         parses the API's timestamps
 errors        the client's errors
 local_host    finds the engine that is installed on this machine, and its socket

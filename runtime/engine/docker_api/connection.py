@@ -10,11 +10,11 @@ from urllib.parse import urlencode, urlsplit
 
 import msgspec
 
-from runtime.engine.docker_api.answers import DECODE_ERRORS
 from runtime.engine.docker_api.connection_pool import ConnectionPool, Content, EngineResponse
 from runtime.engine.docker_api.errors import DockerAnswerError, DockerConnectionError, DockerError
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream, TcpAddress, connect
 from runtime.engine.docker_api.podman_errors import docker_status
+from runtime.engine.docker_api.responses import DECODE_ERRORS
 
 PING = "/_ping"
 """The only path without a version prefix."""

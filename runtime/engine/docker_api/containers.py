@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
-from runtime.engine.docker_api.answers import Created, decoded
 from runtime.engine.docker_api.connection import RESPONSE_TIMEOUT_S, EngineConnection
 from runtime.engine.docker_api.errors import DockerError
 from runtime.engine.docker_api.exec import Exec, Stream
 from runtime.engine.docker_api.multiplexed import Message
+from runtime.engine.docker_api.responses import Created, decoded
 from runtime.engine.docker_api.streams import ResponseStream, frame_stream, json_stream, raw_stream
 
 

@@ -6,8 +6,8 @@ import builtins
 from typing import Any
 from urllib.parse import quote
 
-from runtime.engine.docker_api.answers import Created
 from runtime.engine.docker_api.connection import EngineConnection
+from runtime.engine.docker_api.responses import Created
 
 
 class DockerNetworks:

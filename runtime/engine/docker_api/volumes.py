@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 from urllib.parse import quote
 
-from runtime.engine.docker_api.answers import Volume
 from runtime.engine.docker_api.connection import EngineConnection
+from runtime.engine.docker_api.responses import Volume
 
 
 class DockerVolumes:

@@ -20,8 +20,8 @@ from consensus.model.namespace import domain, qualified
 from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.service import Service
 from consensus.model.task import Task, TaskState
-from consensus.queries.endpoints import has_stable_address, is_named_as_in_docker, list_receivers
-from consensus.queries.hostnames import find_hostname, get_slot_hostname
+from consensus.queries.apps.hostnames import find_hostname, get_slot_hostname
+from consensus.queries.network.endpoints import has_stable_address, is_named_as_in_docker, list_receivers
 from consensus.store.names import find_key
 from consensus.store.state import State
 from consensus.store.tables import find_namespace

@@ -30,7 +30,7 @@ from runtime.network.dns.framing import receive_message, send_message
 from runtime.network.dns.records import Answer, Forward
 from runtime.network.dns.sockets import Address, PendingQueries, ResolverSockets
 from runtime.network.dns.upstream import DENIALS, NoAnswer, NoResolver, Upstream
-from runtime.supervision.containment import catch_and_report, report_error
+from runtime.supervision.error_boundary import catch_and_report, report_error
 
 PORT = 53
 _BATCH = 64

@@ -35,7 +35,7 @@ from runtime.network.dns.standby_link import Greeting
 from runtime.network.dns.state_copy import StateCopy
 from runtime.network.dns.upstream import Upstream
 from runtime.network.overlay.claim import is_held_by_old_daemon
-from runtime.supervision.containment import current_component
+from runtime.supervision.error_boundary import current_component
 from runtime.supervision.restarts import keep_running
 
 _CHECK_S = 0.5

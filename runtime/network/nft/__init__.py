@@ -19,7 +19,7 @@ bridge_probe   verifies with real packets that rules apply between this node's c
 conntrack      reads the kernel's connection tracking entries, and deletes those of former backends
 resets         resets TCP connections whose server is down or fenced
 traffic_log    writes connections logged by policies to the daemon's log
-forgotten      keeps the rules of abandoned replicas until the proxy no longer uses them
+abandoned_replicas  keeps the rules of abandoned replicas until the proxy no longer uses them
 driver         keeps the kernel's tables up to date
 errors         the exception type of this package
 """

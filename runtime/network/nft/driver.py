@@ -18,17 +18,17 @@ from msgspec import Struct
 from consensus.commands import TaskReport
 from consensus.model.node import ConditionKind
 from consensus.model.task import Task
-from consensus.queries.isolation_needs import needs_isolation
+from consensus.queries.network.isolation_needs import needs_isolation
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.backoff import Backoff
 from runtime.network.mesh import Mesh
 from runtime.network.nft import conntrack, traffic_log
+from runtime.network.nft.abandoned_replicas import AbandonedReplicas
 from runtime.network.nft.bridge_filter import BridgeFilter, BridgeVerifier
 from runtime.network.nft.compiler import RulesetCompiler, local_subnet6
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.filter import LOG_GROUP, VERDICTS, PolicyId
-from runtime.network.nft.forgotten import AbandonedReplicas
 from runtime.network.nft.nft import Nft
 from runtime.network.nft.ruleset import IPV6, Command, Ruleset, changes, remove_table, replace_table
 from runtime.network.overlay import netlink_reader

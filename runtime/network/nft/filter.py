@@ -17,7 +17,7 @@ from consensus.model.task import Task
 from consensus.store.state import State
 from runtime.network.nft import literals, match
 from runtime.network.nft.ruleset import IPV4, Chain, Expression, Family, Hook, NamedSet, Ruleset, set_of
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 
 LOG_GROUP = 4483
 VERDICTS = ("allow", "drop")

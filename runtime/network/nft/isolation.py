@@ -27,7 +27,7 @@ from consensus.model.task import Task
 from consensus.store.state import State
 from runtime.network.nft import literals, match
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Hook, Key, NamedSet, Ruleset, set_of
-from runtime.supervision.containment import UnitErrorBoundary
+from runtime.supervision.error_boundary import UnitErrorBoundary
 
 _CHECKS, _MEMBERS, _INTERNAL, _CONFINED = "networks", "isolated", "internal", "confined"
 _NODE_CHECKS, _SEALED = "to_this_node", "sealed"
@@ -117,7 +117,7 @@ class IsolationMembers:
         """Bring the member containers up to date, and return whether the rules may have changed.
 
         Args:
-            touched_apps: see `Compiler.update`.
+            touched_apps: see `RulesetCompiler.update`.
             observed: tasks by id for which this node has newer information than `state`.
         """
         observed_apps = {task.app for task in (*self._observed.values(), *observed.values())}

@@ -9,7 +9,7 @@ dump_contents     inspects the contents of a MySQL dump
 commands          builds the dump and restore command lines, with the scripts in `presets/`
 dump_format       compresses a command's output, and marks it as a dump
 increments        stores and reads incremental backups; `increment_format` writes them, and rebuilds their tar
-stored_pieces     encrypts and decrypts stored data
+encrypted_chunks  encrypts and decrypts stored data
 names             pure: backup names, and which backups have expired
 store             the interface of backup stores; `directory_store` and `s3_store` implement it
 retries           the retry policy for a store's transient errors

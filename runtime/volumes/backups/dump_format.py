@@ -10,7 +10,7 @@ import io
 from collections.abc import Iterator
 from typing import IO
 
-from runtime.volumes.archive import (
+from runtime.volumes.archives.archive import (
     CHUNK_BYTES,
     DUMP_MARKS,
     ArchiveError,

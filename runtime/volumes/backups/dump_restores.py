@@ -14,24 +14,24 @@ from msgspec import Struct
 from consensus.commands import EndDumpLoad
 from consensus.model.backup import BackupSpec, Dump
 from consensus.model.copy_record import DumpLoad, LiveCopy, copy_id
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.dumps import add_loader, list_replicas
-from consensus.queries.undo import can_undo, describe_retention
-from consensus.replica.attempts import retry_until_committed
+from consensus.queries.backups.dumps import add_loader, list_replicas
+from consensus.queries.backups.undo import can_undo, describe_retention
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.engine.base import VolumeState
 from runtime.engine.errors import EngineError
-from runtime.supervision.containment import report_error
+from runtime.supervision.error_boundary import report_error
 from runtime.supervision.workers import Workers
-from runtime.volumes.archive import ArchiveError
+from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.backups.dump_contents import inspect_mysql_dump
 from runtime.volumes.backups.dump_format import check_dump, unpack_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.backups.names import parse_name
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
-from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.results import (
     ArchiveRefused,
     DumpFailed,

@@ -12,13 +12,14 @@ import trio
 
 from consensus.model.backup import BackupSpec, Dump
 from consensus.model.task import Task, TaskState
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.dumps import explain_unapproved, list_replicas
+from consensus.queries.backups.dumps import explain_unapproved, list_replicas
+from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.store.state import State
 from runtime.container_access import ExecStream
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
-from runtime.volumes.archive import CHUNK_BYTES
+from runtime.volumes.archives.archive import CHUNK_BYTES
+from runtime.volumes.archives.tar_writer import WARNING_PREFIX
 from runtime.volumes.backups.commands import (
     build_dump_command,
     build_environment,
@@ -27,7 +28,6 @@ from runtime.volumes.backups.commands import (
 )
 from runtime.volumes.backups.dump_format import DumpPacker
 from runtime.volumes.results import Compression, DumpFailed, VolumeBusy
-from runtime.volumes.tar_writer import WARNING_PREFIX
 
 START_WAIT_S = 60.0
 """How long a command waits for a replica that is still starting, for example after a move or a failover."""

@@ -22,7 +22,7 @@ from typing import IO, BinaryIO, cast
 import msgspec
 from msgspec import Struct
 
-from runtime.volumes.archive import (
+from runtime.volumes.archives.archive import (
     CHUNK_BYTES,
     INDEX_MARK,
     ArchiveError,
@@ -32,8 +32,8 @@ from runtime.volumes.archive import (
     open_decompressor,
     translate_archive_errors,
 )
+from runtime.volumes.archives.tar_writer import DataRegions, FileReader, TarWriter
 from runtime.volumes.results import Compression
-from runtime.volumes.tar_writer import DataRegions, FileReader, TarWriter
 from runtime.volumes.thread_streams import open_chunks
 
 BLOCK_BYTES = 32 << 10

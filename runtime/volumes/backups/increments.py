@@ -17,12 +17,12 @@ from typing import IO, cast
 import structlog
 import trio
 
-from runtime.volumes import sealing
-from runtime.volumes.archive import CHUNK_BYTES, ArchiveError
+from runtime.volumes.archives import sealing
+from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError
+from runtime.volumes.backups.encrypted_chunks import read_key, read_stored, write_stored
 from runtime.volumes.backups.increment_format import IncrementWriter, Index, check_index, rebuild_archive
 from runtime.volumes.backups.names import BackupName, list_unused_data, name_data, parse_data_name
 from runtime.volumes.backups.store import BackupStore, StoreError
-from runtime.volumes.backups.stored_pieces import read_key, read_stored, write_stored
 from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.results import ArchiveRefused, BackupStoreFailed, Compression
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread

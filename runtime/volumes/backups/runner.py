@@ -16,10 +16,10 @@ import trio
 from consensus.commands import EndBackup, EndVerification
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.quantity import Duration
-from consensus.replica.attempts import retry_until_committed
+from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.supervision.containment import report_error
+from runtime.supervision.error_boundary import report_error
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.backups.dumps import StderrTail
 from runtime.volumes.backups.slots import Slots

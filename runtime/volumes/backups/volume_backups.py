@@ -17,13 +17,14 @@ from consensus import clock
 from consensus.log.features import COMPARED_AGES
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
 from consensus.model.namespace import flatten_reference, short
-from consensus.queries.copy_records import records_copies
+from consensus.queries.volumes.copy_records import records_copies
 from consensus.store.state import State
 from runtime.user_urls import UserUrls
-from runtime.volumes.archive import ArchiveError, check_archive
+from runtime.volumes.archives.archive import ArchiveError, check_archive
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.dump_format import check_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
+from runtime.volumes.backups.encrypted_chunks import WritingKeys, read_stored, write_stored
 from runtime.volumes.backups.increments import DATA_FOLDER, Increments
 from runtime.volumes.backups.names import (
     BackupName,
@@ -38,7 +39,6 @@ from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.slots import Slots
 from runtime.volumes.backups.store import BackupStore, StoreError
-from runtime.volumes.backups.stored_pieces import WritingKeys, read_stored, write_stored
 from runtime.volumes.data import ArchiveChunks, VolumeData
 from runtime.volumes.results import (
     ArchiveRefused,

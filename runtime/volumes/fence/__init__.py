@@ -7,7 +7,7 @@ and tie the packet filter to that timer.
 
 plan       pure: which volumes a network needs a lease on, and what a grant allows
 networks   the steps of a renewal, and the known state of each fence; acts only through `interface`
-keeper     renews the leases, reports to the cluster, and delays container starts
+lease_renewer  renews the leases, reports to the cluster, and delays container starts
 grants     obtains a renewal from the leader, else from the mirrors, else from an admin's `override`
 promises   the mirror's side of a renewal without a leader
 interface  the kernel operations that fencing needs

@@ -16,7 +16,7 @@ import trio
 
 from consensus.log.features import WRITERS_STAY_UP
 from consensus.model.volume_group import LEASE_S, RENEW_S, VolumeGroup
-from consensus.queries.volume_groups import list_promotable_nodes
+from consensus.queries.volumes.volume_groups import list_promotable_nodes
 from runtime.volumes.fence.plan import FencePlan
 from runtime.volumes.mirrors.services import LeaseRequest, PromiseRequest
 from runtime.volumes.results import VolumeError

@@ -19,7 +19,7 @@ from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.volumes.fence.interface import Fence, FenceError, Kernel, Timer
 from runtime.volumes.fence.plan import FencePlan, is_granted
-from runtime.volumes.uses import ALIVE
+from runtime.volumes.mounting.uses import ALIVE
 
 
 class Network(Struct, frozen=True, kw_only=True):

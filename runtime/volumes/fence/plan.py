@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping
 from consensus.model.copy_record import is_pooled
 from consensus.model.namespace import short
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.volume_groups import explain_unfenceable, find_group, is_in_pool, list_group_tasks
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.volume_groups import explain_unfenceable, find_group, is_in_pool, list_group_tasks
 from consensus.store.state import State
 from runtime.volumes.fence.interface import FenceError
 

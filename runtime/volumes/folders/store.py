@@ -20,20 +20,20 @@ import trio
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.volume import Volume
 from consensus.store.state import State
+from runtime.registry.blob_readers import BlobUnavailable
 from runtime.registry.blobs import DiskTooFull
-from runtime.registry.collection import is_orphaned
 from runtime.registry.content import Content, ImageRefused, NotStoredTwice
 from runtime.registry.digests import BlobError
+from runtime.registry.garbage_collection import is_orphaned
 from runtime.registry.manifests import OCI_MANIFEST, parse_manifest
-from runtime.registry.reading import BlobUnavailable
 from runtime.trees import remove_tree
-from runtime.volumes.archive import CHUNK_BYTES, read_archive, write_archive
+from runtime.volumes.archives.archive import CHUNK_BYTES, read_archive, write_archive
 from runtime.volumes.directories import replace_contents
 from runtime.volumes.disk_errors import disk_errors
-from runtime.volumes.folder_plan import SyncReport
-from runtime.volumes.folder_sync import compare_with_base, sync_folder
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere, VolumeStorageFull
-from runtime.volumes.sync_base import locate_base
+from runtime.volumes.sync.folder_plan import SyncReport
+from runtime.volumes.sync.folder_sync import compare_with_base, sync_folder
+from runtime.volumes.sync.sync_base import locate_base
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 _CONFIG = "application/vnd.oci.empty.v1+json"

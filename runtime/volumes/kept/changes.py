@@ -14,7 +14,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from runtime.volumes.attributes import attributes
+from runtime.volumes.archives.attributes import attributes
 from runtime.volumes.kept.extents import share_all_blocks
 
 ChangeKind = Literal["missing", "modified", "deleted"]

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from runtime.volumes.attributes import attributes
+from runtime.volumes.archives.attributes import attributes
 from runtime.volumes.browsing import open_directory, open_regular
 from runtime.volumes.results import PathMissing, PathRefused
 

@@ -26,16 +26,17 @@ from consensus import durable
 from consensus.commands import ReportComparisons
 from consensus.model.copy_record import Comparison, FailoverBase, KeptCopy
 from consensus.model.namespace import short
-from consensus.queries.copy_records import is_lost_or_removed
-from consensus.replica.attempts import retry_until_committed, try_command
+from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.replica.background_proposals import retry_until_committed, try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
+from runtime.peers.chunks import Download, declare_upload
 from runtime.peers.nodes import Nodes, Service
-from runtime.peers.pieces import Download, declare_upload
 from runtime.supervision.workers import Workers
-from runtime.volumes.archive import read_archive
+from runtime.volumes.archives.archive import read_archive
+from runtime.volumes.archives.tar_writer import TarWriter
 from runtime.volumes.browsing import MAX_ENTRIES
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
@@ -43,11 +44,10 @@ from runtime.volumes.gateway import LIST_KEPT, PACK_KEPT, RECOVER_KEPT, VOLUME_E
 from runtime.volumes.kept.changes import Change, list_changes
 from runtime.volumes.kept.merging import add_missing, list_digests
 from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.mounting.uses import ALIVE
 from runtime.volumes.pool.pool import PoolUnavailable, remove_tree
 from runtime.volumes.results import ArchiveRefused, PathMissing, VolumeBusy, VolumeError, VolumeNotHere
-from runtime.volumes.tar_writer import TarWriter
 from runtime.volumes.thread_streams import ThreadReader
-from runtime.volumes.uses import ALIVE
 
 log = structlog.get_logger()
 

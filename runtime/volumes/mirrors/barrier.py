@@ -10,7 +10,7 @@ import trio
 
 from consensus.model.namespace import short
 from consensus.model.volume_group import CLOCK_RATIO, VolumeGroup
-from consensus.queries.durable_responses import list_gated_groups
+from consensus.queries.volumes.durable_responses import list_gated_groups
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.peers.nodes import Nodes

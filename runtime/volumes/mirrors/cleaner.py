@@ -15,10 +15,10 @@ from consensus.commands import ForgetMirrors, ReportCopies
 from consensus.model.copy_record import FoundCopy
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume_group import mirror_id
-from consensus.replica.attempts import try_command, try_commands
+from consensus.replica.background_proposals import try_command, try_commands
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
-from runtime.supervision.containment import catch_and_report
+from runtime.supervision.error_boundary import catch_and_report
 from runtime.volumes.mirrors.promotion import Promoter
 from runtime.volumes.mirrors.store import HeldRound, MirrorStore
 

@@ -14,7 +14,7 @@ import trio
 
 from consensus import durable
 from consensus.model.volume_group import CLOCK_RATIO
-from runtime.volumes.mirrors.stamps import read_stamp
+from runtime.volumes.mirrors.lag_clock import read_stamp
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.results import VolumeUnreachable

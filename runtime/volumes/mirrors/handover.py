@@ -17,9 +17,9 @@ from consensus.commands import CancelHandover, FinishHandover, StopForHandover
 from consensus.log.features import VERIFIED_POOLS
 from consensus.model.namespace import short
 from consensus.model.volume_group import Handover, VolumeGroup
-from consensus.queries.operations import find_move_conflict
-from consensus.queries.volume_groups import find_initializing_user, is_damaged, list_placed_users
-from consensus.replica.attempts import try_command
+from consensus.queries.stacks.operations import find_move_conflict
+from consensus.queries.volumes.volume_groups import find_initializing_user, is_damaged, list_placed_users
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
@@ -27,13 +27,13 @@ from runtime.peers.nodes import Nodes
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.images import PULL_IMAGES
+from runtime.volumes.mirrors.lag_clock import read_stamp
 from runtime.volumes.mirrors.rounds import Rounds
 from runtime.volumes.mirrors.sender import Delivery, Link
 from runtime.volumes.mirrors.services import PREPARE, VERIFY_REPLICAS, PrepareRequest
-from runtime.volumes.mirrors.stamps import read_stamp
 from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.mounting.uses import VolumeUses
 from runtime.volumes.results import VolumeBusy, VolumeError
-from runtime.volumes.uses import VolumeUses
 from runtime.waiting import wait_first
 
 log = structlog.get_logger()

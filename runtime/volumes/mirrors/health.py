@@ -23,9 +23,9 @@ from consensus.model.copy_record import is_pooled
 from consensus.model.setting import section_of
 from consensus.model.volume_group import DamagedVolume, PoolDamage, VolumeGroup
 from consensus.model.volume_settings import VolumeSettings
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.damage import explain_delayed_rebuild
-from consensus.queries.volume_groups import find_group
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.damage import explain_delayed_rebuild
+from consensus.queries.volumes.volume_groups import find_group
 from consensus.store.state import State
 from runtime.supervision.problems import end_problem, record_problem
 from runtime.volumes.mirrors.store import MirrorStore

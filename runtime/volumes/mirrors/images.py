@@ -8,7 +8,7 @@ import structlog
 import trio
 
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.volume_groups import list_group_tasks
+from consensus.queries.volumes.volume_groups import list_group_tasks
 from consensus.store.state import State
 from runtime.engine.errors import EngineError
 from runtime.peers.nodes import NOTHING, Service

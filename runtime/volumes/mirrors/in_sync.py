@@ -22,10 +22,10 @@ from msgspec import Struct
 
 from consensus.commands import SetInSync
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.copy_records import is_lost_or_removed
-from consensus.queries.durable_responses import requires_mirror
-from consensus.queries.volume_groups import has_lost_writer, list_placed_users
-from consensus.replica.attempts import try_command
+from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.durable_responses import requires_mirror
+from consensus.queries.volumes.volume_groups import has_lost_writer, list_placed_users
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.volumes.mirrors.sender import Link

@@ -26,17 +26,17 @@ from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.health import PoolHealth
 from runtime.volumes.mirrors.images import PULL_IMAGES, MirrorImages
 from runtime.volumes.mirrors.in_sync import InSyncDeps
+from runtime.volumes.mirrors.lag_clock import measure_age, read_stamp
 from runtime.volumes.mirrors.promotion import ApplyLaterWrites, Promoter
 from runtime.volumes.mirrors.receiver import Receiver
 from runtime.volumes.mirrors.sender import Link
 from runtime.volumes.mirrors.services import KEEP_ROUND, VERIFY_REPLICAS
-from runtime.volumes.mirrors.stamps import measure_age, read_stamp
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.mirrors.tickets import TicketServer
 from runtime.volumes.mirrors.wire import SERVICE
 from runtime.volumes.mirrors.writer import GroupWriter, WriterDeps, map_live_copies
+from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
-from runtime.volumes.provider import VolumeProvider
 
 log = structlog.get_logger()
 

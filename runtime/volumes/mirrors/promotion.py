@@ -16,15 +16,15 @@ from consensus.commands import ReportCopies, ReportReversion
 from consensus.log.features import COMPARED_AGES
 from consensus.model.copy_record import FoundCopy, copy_id, unique_name
 from consensus.model.namespace import short
-from consensus.queries.durable_responses import has_durable_routes
+from consensus.queries.volumes.durable_responses import has_durable_routes
 from runtime.engine.errors import EngineError
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.mirrors.continuity import Continuity
+from runtime.volumes.mirrors.lag_clock import measure_age, read_stamp
 from runtime.volumes.mirrors.services import KeepRequest, MirrorStatus, PrepareRequest
-from runtime.volumes.mirrors.stamps import measure_age, read_stamp
 from runtime.volumes.mirrors.store import HeldRound, MirrorStore
+from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool.pool import PoolUnavailable
-from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
 
 log = structlog.get_logger()

@@ -17,8 +17,8 @@ from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError
 from runtime.volumes.mirrors.health import PoolHealth
+from runtime.volumes.mirrors.lag_clock import advance, read_stamp
 from runtime.volumes.mirrors.programs import ProgramFailed, start_receive
-from runtime.volumes.mirrors.stamps import advance, read_stamp
 from runtime.volumes.mirrors.store import HeldRound, MirrorStore, lock_folder
 from runtime.volumes.mirrors.wire import SLICE_BYTES, Follow, Offer, Part, Reply, SliceEnd, Wire
 from runtime.volumes.pool import btrfs

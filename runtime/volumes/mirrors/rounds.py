@@ -17,9 +17,9 @@ from msgspec import Struct
 
 from consensus import clock
 from runtime.volumes.mirrors import lineage
+from runtime.volumes.mirrors.consistent_snapshots import Snapshot, Source, is_unchanged, try_consistent_snapshots
 from runtime.volumes.mirrors.freezer import freeze
-from runtime.volumes.mirrors.instants import Snapshot, Source, is_unchanged, try_consistent_snapshots
-from runtime.volumes.mirrors.stamps import Stamp
+from runtime.volumes.mirrors.lag_clock import Stamp
 from runtime.volumes.mirrors.store import HeldRound, MirrorStore
 
 log = structlog.get_logger()

@@ -19,11 +19,11 @@ from runtime.backoff import Backoff
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError
 from runtime.peers.nodes import Nodes
-from runtime.volumes.mirrors.instants import NestedSubvolume, Snapshot
+from runtime.volumes.mirrors.consistent_snapshots import NestedSubvolume, Snapshot
+from runtime.volumes.mirrors.lag_clock import Stamp
 from runtime.volumes.mirrors.programs import ProgramFailed, start_send
 from runtime.volumes.mirrors.rounds import Round, Rounds
 from runtime.volumes.mirrors.services import KEEP_ROUND, KeepRequest
-from runtime.volumes.mirrors.stamps import Stamp
 from runtime.volumes.mirrors.wire import IDLE_S, SERVICE, Follow, Offer, Part, Reply, SliceEnd, Wire
 from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.results import VolumeError

@@ -27,7 +27,7 @@ from msgspec import Struct
 
 from consensus import durable
 from runtime.folders import read_entries
-from runtime.volumes.mirrors.stamps import Stamp
+from runtime.volumes.mirrors.lag_clock import Stamp
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import StoragePool
 

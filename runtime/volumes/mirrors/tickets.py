@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import trio
 
-from consensus.queries.durable_responses import list_gated_groups
+from consensus.queries.volumes.durable_responses import list_gated_groups
 from consensus.store import lookups
 from runtime.peers.nodes import Nodes
 from runtime.supervision.workers import Workers

@@ -27,7 +27,7 @@ from msgspec import Meta, Struct
 from runtime.network.bulk import Steps, Wait, transfer, with_idle_timeout
 from runtime.peers.channel import PeerStream
 from runtime.peers.framing import MAX_FRAME_BYTES, FrameError, send_frame
-from runtime.volumes.mirrors.stamps import Stamp
+from runtime.volumes.mirrors.lag_clock import Stamp
 
 T = TypeVar("T")
 

@@ -15,9 +15,9 @@ from msgspec import Struct
 from consensus.commands import ReportMirror
 from consensus.model.copy_record import is_pooled
 from consensus.model.volume_group import Handover, Mirror, VolumeGroup
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.durable_responses import find_sync_interval_s
-from consensus.replica.attempts import try_command
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.durable_responses import find_sync_interval_s
+from consensus.replica.background_proposals import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -34,7 +34,7 @@ from runtime.volumes.mirrors.sender import Link
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.mirrors.tickets import TicketServer
 from runtime.volumes.mirrors.wire import Follow
-from runtime.volumes.uses import VolumeUses
+from runtime.volumes.mounting.uses import VolumeUses
 
 
 class WriterDeps(Struct, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ growth   pure: decides how large the image file should be
 balance  reclaims half-empty btrfs chunks when the image file cannot grow
 scrub    verifies all checksums, and reads the error counters
 damage   finds the unreadable files of a subvolume
-place    locates the pool's directory, which a setting may put on another disk
+location  locates the pool's directory, which a setting may put on another disk
 support  checks whether this machine can have a pool that its engine can access
 pool     opens the pool on first use, and keeps free space in it
 volumes  the volumes in the pool, and the engine volumes that point to them

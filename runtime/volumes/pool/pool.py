@@ -24,7 +24,7 @@ from runtime import trees
 from runtime.node import disks
 from runtime.node.disks import Disk
 from runtime.supervision.problems import record_problem
-from runtime.volumes.pool import balance, btrfs, image, place, quotas, support
+from runtime.volumes.pool import balance, btrfs, image, location, quotas, support
 from runtime.volumes.pool.growth import MIN_POOL_BYTES, Growth
 from runtime.volumes.pool.support import Support
 
@@ -57,8 +57,8 @@ class StoragePool:
 
     def __init__(self, directory: Path, *, growth: Growth | None = None, docker_host: str = "") -> None:
         self.directory = directory.absolute()
-        self.root = self.directory / place.ROOT
-        self.file = self.directory / place.FILE
+        self.root = self.directory / location.ROOT
+        self.file = self.directory / location.FILE
         self.changed = trio.Event()
         self.mounted_at_s = float("-inf")
         """When this daemon last mounted an existing pool, by trio's clock."""
@@ -83,7 +83,7 @@ class StoragePool:
     @property
     def exists(self) -> bool:
         """Whether the pool was ever created, so that it may hold data."""
-        return place.may_have_data(self.directory)
+        return location.may_have_data(self.directory)
 
     @property
     def has_failed(self) -> bool:
@@ -271,7 +271,7 @@ class StoragePool:
     def _create_file(self) -> None:
         if any(self.root.iterdir()):
             # This happens after a pool is copied from a btrfs disk. A new pool would hide these files.
-            raise OSError(errno.ENOTEMPTY, f"has files, but is not btrfs, and has no {place.FILE}", str(self.root))
+            raise OSError(errno.ENOTEMPTY, f"has files, but is not btrfs, and has no {location.FILE}", str(self.root))
         size = self._growth.choose_size(0, disks.measure(self.directory), free_bytes=0)
         if size < MIN_POOL_BYTES:
             raise OSError(errno.ENOSPC, "the disk has too little free space for a pool", str(self.directory))

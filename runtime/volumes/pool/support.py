@@ -15,7 +15,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from runtime.volumes.pool import btrfs, image, loop, place
+from runtime.volumes.pool import btrfs, image, location, loop
 
 _CAP_SYS_ADMIN = 21
 _PROC = Path("/proc")
@@ -50,10 +50,10 @@ def _detect_support(directory: Path, docker_host: str) -> Support:
         return Support(problem="the container engine is reached over the network, and would not see the pool")
     if not _may_mount():
         return Support(problem="the daemon needs root with CAP_SYS_ADMIN, outside a user namespace")
-    if place.is_detached(directory):
+    if location.is_detached(directory):
         return Support(problem=f"{directory.readlink()} is missing: mount its disk")
     existing = next(path for path in (directory, *directory.parents) if path.exists()).resolve()
-    is_file = (directory / place.FILE).exists() or needs_file(directory / place.ROOT)
+    is_file = (directory / location.FILE).exists() or needs_file(directory / location.ROOT)
     problem = docker_host and _find_engine_problem(docker_host.removeprefix("unix://"), existing, mounts=is_file)
     problem = problem or _find_missing(is_file=is_file)
     return Support(problem=problem) if problem else Support("file" if is_file else "path")

@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 from api.auth.weak_passwords import find_weakness
 from api.catalog import all_routes
 from consensus import commands
-from hivemind.lifecycle import obtain
+from hivemind.lifecycle import node_identity
 from hivemind.lifecycle.errors import StartupError
 from tests.api.conftest import Client, World
 from tests.api.test_access import basic
@@ -71,9 +71,9 @@ async def test_every_route_that_sets_a_password_refuses_a_weak_one() -> None:
 
 def test_a_cluster_is_founded_with_no_weak_password_but_that_of_the_reference() -> None:
     with pytest.raises(StartupError, match="admin_password: expected"):
-        obtain._check_admin_password("admin123")
+        node_identity._check_admin_password("admin123")
     with capture_logs() as logs:
-        obtain._check_admin_password("password")
+        node_identity._check_admin_password("password")
     assert [record["event"] for record in logs] == ["admin_password_weak"]
 
 

@@ -16,9 +16,9 @@ from api.events.websocket import TOO_SLOW
 from api.events.websocket import run as run_socket
 from api.http.closing import ShutdownSignal
 from api.http.errors import InvalidRequest
+from consensus.authorization.namespace_scope import EVERYWHERE
 from consensus.model.event import EventType
 from consensus.replica.events import EventLog
-from consensus.rights.reach import EVERYWHERE
 
 ALL = Filter(EVERYWHERE)
 

@@ -15,8 +15,8 @@ from api.events.feed import Feed, Filter
 from api.events.sse import EventBody
 from api.http.closing import ShutdownSignal
 from api.http.request import Request
+from consensus.authorization.namespace_scope import EVERYWHERE
 from consensus.log.errors import Unavailable
-from consensus.rights.reach import EVERYWHERE
 from tests.api.valid_requests import prepare_request
 from tests.api.websocket_end import WebsocketDisconnectError
 

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from api.formats.compose import reading
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.readings import extract_builds
+from api.formats.compose.stored.reinterpolation import extract_builds
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.formats import detect_format
 from api.formats.detection.generation import generate_project

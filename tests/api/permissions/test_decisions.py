@@ -14,7 +14,7 @@ from api.admission.host_access.admission import CHECKS
 from consensus import commands
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
 from consensus.model.setting import SECTIONS
-from consensus.queries.destinations import FIELDS
+from consensus.queries.security.destinations import FIELDS
 from consensus.store.tables import TABLES, find_command_table
 from tests.api.test_host_fields import inside
 

@@ -12,9 +12,9 @@ import pytest
 from api.catalog import all_routes
 from api.interfaces.reboots import CHECK_REBOOT, RebootBlockers
 from api.resources.route import Route
+from consensus.authorization.access import NAMESPACED, VERBS, Access
 from consensus.log.features import LEVEL
-from consensus.queries.reboots import find_running_reboot
-from consensus.rights.access import NAMESPACED, VERBS, Access
+from consensus.queries.nodes.reboots import find_running_reboot
 from tests.api.permissions.team import (
     Request,
     Team,

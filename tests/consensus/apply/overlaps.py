@@ -30,13 +30,13 @@ from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployS
 from consensus.model.strategy import RollingUpdate
 from consensus.outcomes import Refusal
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.queries.drain import measure_drain_progress
-from consensus.queries.operations import list_node_conflicts
-from consensus.queries.restore_progress import SYSTEM
-from consensus.queries.restores import find_newest_restore
-from consensus.queries.stack_backups import explain_delay
-from consensus.queries.stack_deploys import find_newest_deploy
-from consensus.replica.turns import make_operation
+from consensus.queries.backups.restore_progress import SYSTEM
+from consensus.queries.backups.restores import find_newest_restore
+from consensus.queries.backups.stack_backups import explain_delay
+from consensus.queries.nodes.drain import measure_drain_progress
+from consensus.queries.stacks.operations import list_node_conflicts
+from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from consensus.replica.operation_lock import make_operation
 from tests.consensus.apply.test_database import SPEC, make_site
 from tests.consensus.making import running, spec
 from tests.consensus.random_commands import _SEALED, _by_someone

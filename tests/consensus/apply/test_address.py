@@ -11,8 +11,8 @@ from consensus import commands as c
 from consensus.model.address import FloatingAddress, parse_address
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.event import EventPosition
-from consensus.queries.addresses import list_candidates
-from consensus.queries.node_addresses import is_node_address
+from consensus.queries.network.addresses import list_candidates
+from consensus.queries.network.node_addresses import is_node_address
 from tests.consensus.making import Feed
 
 AWS = CloudProvider(name="aws", provider_type="aws", region="eu-west-1")

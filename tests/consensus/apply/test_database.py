@@ -22,11 +22,16 @@ from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Promotion, StoragePoolReport, VolumePolicy
 from consensus.outcomes import Refusal
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import find_present_data, find_stream, find_synchronous_node, must_announce_start
-from consensus.queries.followed_apps import awaits_restart
-from consensus.queries.undo import find_undo
-from consensus.queries.volume_groups import find_group
+from consensus.queries.apps.followed_apps import awaits_restart
+from consensus.queries.backups.undo import find_undo
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.databases import (
+    find_present_data,
+    find_stream,
+    find_synchronous_node,
+    must_announce_start,
+)
+from consensus.queries.volumes.volume_groups import find_group
 from consensus.store.indexes import rebuild_indexes
 from tests.consensus.making import Feed, running, spec
 from tests.consensus.random_commands import database_command, random_command

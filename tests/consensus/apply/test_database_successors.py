@@ -5,7 +5,7 @@ import pytest
 from consensus import commands as c
 from consensus.model.database import ServerImage
 from consensus.model.node import ConditionKind, NodeCondition
-from consensus.queries.resumption import find_interrupted_node
+from consensus.queries.nodes.resumption import find_interrupted_node
 from tests.consensus.apply.test_database import NEW_PATH, OLD_PATH, make_site
 
 UPGRADE = c.BeginMajorUpgrade("db", ServerImage(image="postgres:18"))

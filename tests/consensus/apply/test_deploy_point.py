@@ -17,10 +17,10 @@ from consensus.model.stack_deploy import DeployFailure, DeploySource, ObjectChan
 from consensus.model.stack_deploy import StackDeployStatus as Status
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.outcomes import Refusal
-from consensus.queries import deploy_points
-from consensus.queries.restore_progress import SYSTEM
-from consensus.queries.stack_deploys import find_newest_deploy
-from hivemind.orchestrator.stack_deploys import abandon
+from consensus.queries.backups import deploy_points
+from consensus.queries.backups.restore_progress import SYSTEM
+from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from hivemind.orchestrator.stacks.stack_deploys import abandon
 from tests.consensus.apply.test_update_snapshot import Site
 from tests.consensus.making import spec
 

@@ -13,7 +13,7 @@ from consensus.model.image_update import ImageUpdates, NewImage
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import RollingUpdate
 from consensus.outcomes import Refusal
-from consensus.queries.image_updates import list_watched
+from consensus.queries.apps.image_updates import list_watched
 from consensus.store.state import State
 from tests.consensus.making import CLUSTER, Feed, spec
 

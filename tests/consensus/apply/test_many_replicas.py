@@ -8,7 +8,7 @@ import pytest
 from consensus import commands as c
 from consensus.apply.app import MAX_TASKS_PER_COMMAND
 from consensus.outcomes import Deployed, Scaled
-from hivemind.orchestrator import replicas
+from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.batches import TASKS_PER_COMMAND
 from tests.consensus.making import Feed, spec
 

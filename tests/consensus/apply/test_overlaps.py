@@ -15,13 +15,14 @@ from consensus.model.operation import Activity, Step
 from consensus.model.restore import RestoreStatus
 from consensus.model.task import TaskState, TaskStatus
 from consensus.outcomes import Refusal
-from consensus.queries.claims import CLUSTER, list_claims
-from consensus.queries.drain import measure_drain_progress
-from consensus.queries.operations import RULES
-from consensus.queries.waits import list_waiters
-from hivemind.orchestrator import rolling, runs
-from hivemind.orchestrator.backups import BackupWatch
-from hivemind.orchestrator.waits import LONG_WAIT_S, WaitWatch
+from consensus.queries.nodes.drain import measure_drain_progress
+from consensus.queries.stacks.claims import CLUSTER, list_claims
+from consensus.queries.stacks.operations import RULES
+from consensus.queries.stacks.waits import list_waiters
+from hivemind.orchestrator.apps import rolling
+from hivemind.orchestrator.scheduled import runs
+from hivemind.orchestrator.scheduled.backups import BackupWatch
+from hivemind.orchestrator.stacks.waits import LONG_WAIT_S, WaitWatch
 from scripts import conflict_table
 from tests.consensus.apply import overlaps
 from tests.consensus.apply.overlaps import ATTEMPTS, REFUSED, RUNS, STACK, STAGES, WAITS, Blocked, make_cluster

@@ -9,7 +9,7 @@ from consensus.model.deployment import Change
 from consensus.model.priority import PriorityClass
 from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.outcomes import Refusal
-from hivemind.orchestrator import rollout
+from hivemind.orchestrator.apps import rollout
 from tests.consensus.making import Feed, spec
 
 VIP = PriorityClass(name="vip", value=500)

@@ -10,7 +10,7 @@ from consensus.model.deployment import Move
 from consensus.model.mounts import VolumeMount
 from consensus.model.strategy import RollingUpdate
 from consensus.outcomes import Refusal
-from hivemind.orchestrator import replicas, rolling
+from hivemind.orchestrator.apps import replicas, rolling
 from tests.consensus.apply.test_deployment import begin, move
 from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, serve_all

@@ -22,9 +22,9 @@ from consensus.model.tenant import Quotas, Tenant
 from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from consensus.outcomes import Refusal
-from consensus.queries.mirror_quota import count_tenant_use
-from consensus.queries.update_snapshots import get_snapshot_limit, list_awaited_snapshots, list_update_snapshots
-from hivemind.cloud.pools.spare import describe_volumes_at_risk
+from consensus.queries.volumes.mirror_quota import count_tenant_use
+from consensus.queries.volumes.update_snapshots import get_snapshot_limit, list_awaited_snapshots, list_update_snapshots
+from hivemind.cloud.pools.scale_down import describe_volumes_at_risk
 from tests.consensus.making import ADMIN, Feed, spec
 
 KEEP = "volumes.update_snapshots"

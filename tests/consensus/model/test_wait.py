@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from consensus.model.older_messages import read_wait
+from consensus.model.legacy_messages import read_wait
 from consensus.model.task import Task, TaskStatus
 from consensus.model.wait import AwaitedApp, AwaitsApps, AwaitsRoom, AwaitsWriter, Wait, sentence
 

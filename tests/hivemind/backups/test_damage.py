@@ -27,7 +27,7 @@ from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.key_file import KEY_FILE
 from runtime.backups.repository.repository import Repository
 from runtime.registry.digests import compute_digest
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.dump_format import DumpPacker
 from runtime.volumes.backups.store import StoreError

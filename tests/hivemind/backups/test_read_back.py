@@ -13,7 +13,7 @@ from consensus.model.backup_policy import PointReport, PointResult, PolicySettin
 from consensus.model.recovery_point import RecoveryPoint, SavedImage, StoredData, VolumeEntry
 from consensus.model.schedule import next_due_s
 from consensus.model.stack_contents import StackContents
-from consensus.queries import verify_budget
+from consensus.queries.backups import verify_budget
 from consensus.store.state import State
 from hivemind.backups import read_back
 from hivemind.backups.read_back import RecoveryPointVerifier, select_objects
@@ -24,7 +24,7 @@ from runtime.backups.repository.names import mark_owner, name_base
 from runtime.databases.catalog import Base, BaseFacts, Chunk, History
 from runtime.databases.repository_archive import RepositoryArchive
 from runtime.engine.errors import EngineError
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from tests.consensus.making import CLUSTER
 from tests.support.repositories import back_up, make_repository
 

@@ -15,7 +15,7 @@ import trio
 
 from consensus import commands as c
 from consensus.log.errors import Unavailable
-from hivemind.certificates import obtaining
+from hivemind.certificates import controller
 from tests.hivemind.certificates.simulated_ca import DAY_S, DIRECTORY, SimulatedCa
 from tests.hivemind.certificates.world import World
 
@@ -40,7 +40,7 @@ class Scene(World):
         self.ca = SimulatedCa(self.clock, lifetime_s)
         monkeypatch.setattr(trio.to_thread, "run_sync", run_here)
         # Nobody changes this clock, and hourly looks at it would take most of the time.
-        monkeypatch.setattr(obtaining, "MAX_SLEEP_S", 30 * DAY_S)
+        monkeypatch.setattr(controller, "MAX_SLEEP_S", 30 * DAY_S)
         transport = httpx2.MockTransport(self.ca.answer)
         monkeypatch.setattr(httpx2, "AsyncClient", partial(httpx2.AsyncClient, transport=transport))
         self.change(acme_directory=DIRECTORY)
@@ -215,7 +215,7 @@ async def test_a_slow_plan_does_not_repeat_an_order_that_has_ended_meanwhile(
     scene = Scene(monkeypatch)
 
     async def run_slowly(function: Any, *arguments: Any) -> Any:
-        if function is not obtaining.plan_certificates:
+        if function is not controller.plan_certificates:
             await trio.sleep(300)
         elif any(row.order for row in arguments[0].certificates.values()):
             await trio.sleep(600)

@@ -15,8 +15,8 @@ from consensus.model.http_route import HttpRoute
 from consensus.outcomes import Done
 from consensus.replica.proposer import Committed
 from hivemind.certificates.accounts import CredentialSources
-from hivemind.certificates.obtaining import CertificateController
-from hivemind.certificates.pace import OrderTiming
+from hivemind.certificates.backoff import OrderTiming
+from hivemind.certificates.controller import CertificateController
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.peer.ca import ClusterCA

@@ -9,7 +9,7 @@ import pytest
 
 from hivemind.client import ApiError
 from hivemind.client.plain import finished
-from hivemind.watching.deployment_progress import undo_deployment
+from hivemind.progress.deployment_progress import undo_deployment
 
 
 class _Deployment:

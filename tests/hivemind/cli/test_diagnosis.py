@@ -8,7 +8,7 @@ import pytest
 
 from consensus.model.remedies import suggest_next_step
 from consensus.model.task import TaskState, TaskStatus
-from hivemind.watching.diagnosis import list_notes
+from hivemind.progress.diagnosis import list_notes
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

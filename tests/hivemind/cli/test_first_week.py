@@ -11,15 +11,15 @@ import pytest
 from msgspec import inspect
 from msgspec.structs import replace
 
-from api.deploy_engine.wanted import convert_or_note
+from api.deploy_engine.desired_state import convert_or_note
 from consensus.commands import Placement, PlaceTasks
 from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
-from consensus.model.pattern_words import reword_pattern
+from consensus.model.pattern_errors import reword_pattern
 from consensus.model.task import TaskState, TaskStatus
-from consensus.queries.copy_records import list_blocking_users
+from consensus.queries.volumes.copy_records import list_blocking_users
 from hivemind.cli.commands.apps.deploy import list_urls
 from hivemind.cli.inputs.spec_file import read_body
 from hivemind.cli.specs.app_spec import read_file_spec
@@ -78,7 +78,7 @@ def test_no_field_of_a_workload_is_explained_by_a_regular_expression():
     for pattern in patterns:
         with pytest.raises(msgspec.ValidationError) as refused:
             msgspec.convert("? ?", Annotated[str, msgspec.Meta(pattern=pattern)])
-        assert "regex" not in reword_pattern(str(refused.value)), "add words to consensus/model/pattern_words.py"
+        assert "regex" not in reword_pattern(str(refused.value)), "add words to consensus/model/pattern_errors.py"
     notes = []
     convert_or_note({"name": "My_App", "image": "x"}, AppSpec, "Deployment/My_App", notes)
     assert "a name such as my-app" in str(notes)

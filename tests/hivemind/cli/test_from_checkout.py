@@ -14,8 +14,8 @@ from api.formats.detection.formats import detect_format
 from consensus.model.pipeline_stack import PipelineStack
 from hivemind.cli.connection.session import Session
 from hivemind.deploying.errors import DeployError
-from hivemind.from_checkout.formats import deploy_files, substitute_variables
-from hivemind.from_checkout.paths import ESCAPES_CHECKOUT_MESSAGE, Checkout
+from hivemind.git_deploy_worker.formats import deploy_files, substitute_variables
+from hivemind.git_deploy_worker.paths import ESCAPES_CHECKOUT_MESSAGE, Checkout
 from runtime.pipelines.deploy_request import DeployRequest
 
 OUTSIDE = {
@@ -201,7 +201,7 @@ def test_a_variable_stays_one_text_and_unknown_ones_stay():
 _CONFINED = """
 import json, socket, subprocess, sys
 from pathlib import Path
-from hivemind.from_checkout import confinement
+from hivemind.git_deploy_worker import confinement
 from tests.hivemind.cli.test_from_checkout import DEEP_CASES, try_deploy
 
 def attempt(work):

@@ -24,7 +24,7 @@ from hivemind.cli.compat.swarm import translate_swarm
 from hivemind.cli.inputs.label_selector import matches_selector
 from hivemind.cli.main import cli
 from hivemind.cli.synonyms import canonicalise
-from hivemind.cli.templates.rows import ListView
+from hivemind.cli.templates.list_view import ListView
 from hivemind.terminal.remarks import ExitCode
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 

@@ -16,10 +16,10 @@ import pytest
 from hivemind.cli.commands.containers import tar_stream
 from hivemind.cli.commands.volumes.files import write_backup
 from hivemind.client import Client
-from runtime.volumes.archive import read_archive
+from runtime.volumes.archives.archive import read_archive
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 from tests.hivemind.cli.test_tar_stream import opened
-from tests.runtime.volumes.test_archive import packed
+from tests.runtime.volumes.archives.test_archive import packed
 
 __all__ = ["bridge", "hivemind", "world"]
 

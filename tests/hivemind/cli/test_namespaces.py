@@ -380,7 +380,7 @@ async def test_a_file_says_that_it_replaces_an_app_of_another_namespace(
     assert "--- app in namespace shop" in (await hivemind("app", "plan", "-f", str(file))).output
     with monkeypatch.context() as patch:
         patch.setattr(
-            "hivemind.cli.connection.own_namespace.sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
+            "hivemind.cli.connection.namespace_guard.sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
         )
         unanswered = await hivemind(*deploy)
     assert (unanswered.exit_code, "Continue?" in unanswered.stderr) == (ExitCode.GENERAL, True), unanswered.output

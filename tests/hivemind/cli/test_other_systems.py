@@ -33,7 +33,7 @@ NOT_CALLED = {
     "consensus.clock": {"monotonic_s": "the daemon's clock"},
     "consensus.durable": dict.fromkeys(("_remove_abandoned", "_lock", "sync_directory"), "Windows has another way"),
     "consensus.raft.storage": {"_lock": "opens a node's log"},
-    "runtime.volumes.tar_writer": {"_find_data": "`count_hole_bytes` finds none"},
+    "runtime.volumes.archives.tar_writer": {"_find_data": "`count_hole_bytes` finds none"},
     "hivemind.cli.commands.admin.files": {"warn_of_failed_entries": "follows `require_linux`"},
     "hivemind.cli.commands.admin.restore": dict.fromkeys(
         ("_restore_file", "_restore_repository", "_show_stacks"), "follows `require_linux`"
@@ -41,12 +41,16 @@ NOT_CALLED = {
     "hivemind.cli.commands.admin.wait_restored": {"_follow": "follows `require_linux`"},
     "hivemind.cli.commands.images.push": {"_open_registry": "the command ends before on Windows"},
     "hivemind.recovery.export.stacks": dict.fromkeys(("extract", "_write_file"), "`create_directory` refuses first"),
-    "runtime.volumes.tar_reader": dict.fromkeys(("copy_contents", "_set_metadata"), "`create_directory` refuses first"),
+    "runtime.volumes.archives.tar_reader": dict.fromkeys(
+        ("copy_contents", "_set_metadata"), "`create_directory` refuses first"
+    ),
     "hivemind.config": {"has_identity": "the start of a daemon"},
     "runtime.backups.repository.restic.trees": {"describe_file": "only nodes make backups"},
     "runtime.pipelines.deploy_keys": {"_hold_in_memory": "the command line clones with the user's own keys"},
     "runtime.registry.http": {"_sending_file": "the bridge of `image push` has no files"},
-    "runtime.volumes.attributes": dict.fromkeys(("attributes", "_names", "set_attributes"), "`_names` finds none"),
+    "runtime.volumes.archives.attributes": dict.fromkeys(
+        ("attributes", "_names", "set_attributes"), "`_names` finds none"
+    ),
 }
 """Module → its functions that may need Linux → why the command line does not get there on other systems."""
 ONLY_IMPORTED = (
@@ -161,7 +165,7 @@ def run(*arguments: str, folder: Path, stdin: bytes = b"", **variables: str) -> 
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_no_code_uses_what_the_system_lacks(system: str) -> None:
     code = read_code(system)
-    assert {"hivemind.deploying.folders", "runtime.volumes.tar_writer", "consensus.durable"} < code.keys()
+    assert {"hivemind.deploying.folders", "runtime.volumes.archives.tar_writer", "consensus.durable"} < code.keys()
     found = [
         f"{module}:{node.lineno}: {name}"
         for module, nodes in code.items()
@@ -239,7 +243,7 @@ def test_text_files_are_read_with_a_named_encoding() -> None:
         f"{module}:{node.lineno}"
         for module, nodes in read_code("win32").items()
         if module.startswith(
-            ("hivemind.cli", "hivemind.deploying", "hivemind.watching", "hivemind.installation", "api.")
+            ("hivemind.cli", "hivemind.deploying", "hivemind.progress", "hivemind.installation", "api.")
         )
         for node in nodes
         if isinstance(node, ast.Call) and getattr(node.func, "attr", "") in ("read_text", "write_text")

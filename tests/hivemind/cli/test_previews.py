@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.model.preview import DEFAULT_QUOTAS, PreviewSettings
-from consensus.queries.previews import find_settings
+from consensus.queries.stacks.previews import find_settings
 from tests.api.conftest import Client
 from tests.api.test_previews import Shop, github
 from tests.hivemind.cli import test_git_stacks

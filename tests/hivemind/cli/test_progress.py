@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from hivemind.cli.commands.images.image import sum_pulls
+from hivemind.progress.rollout_progress import follow
 from hivemind.terminal.progress import show_bar
-from hivemind.watching.rollout_progress import follow
 
 _LONG = "step 1/3: Deploying new containers: 0 of 1 new replicas ready"
 

@@ -19,7 +19,7 @@ from hivemind.deploying.charts import load_values
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.project_files import read_project
 from hivemind.deploying.sops import Keyring
-from hivemind.watching.events import print_event
+from hivemind.progress.events import print_event
 from tests.support.sops import FILES, KEY, encrypt, run_sops
 
 COMPOSE = """

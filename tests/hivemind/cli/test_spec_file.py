@@ -10,7 +10,7 @@ import click
 import msgspec
 import pytest
 
-from api.routes.nouns import MODULES
+from api.routes.resource_types import MODULES
 from hivemind.cli.inputs.spec_file import _FIELDS_ACCEPTING_OFF, read_body
 from hivemind.cli.specs.route_forms import add_domains
 from hivemind.cli.specs.short_forms import expand_short_forms

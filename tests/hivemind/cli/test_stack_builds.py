@@ -18,7 +18,7 @@ from api.formats.compose.loader.loading import load
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from hivemind.deploying import builds
 from hivemind.deploying.errors import DeployError, InvalidInput
-from hivemind.watching.events import print_event
+from hivemind.progress.events import print_event
 from tests.support.git_server import GitServer, needs_lfs
 
 

@@ -15,8 +15,8 @@ from api.formats.compose.loader.loading import Folder, Project
 from hivemind.deploying.compose_files import list_default_files
 from hivemind.deploying.errors import DeployError
 from hivemind.deploying.folders import fill_volumes
-from hivemind.watching.events import print_event
-from runtime.volumes.archive import read_archive
+from hivemind.progress.events import print_event
+from runtime.volumes.archives.archive import read_archive
 
 
 class Stored(Struct):
@@ -94,7 +94,7 @@ async def test_a_folder_that_cannot_be_read_is_named(project: Project, monkeypat
     def refuse(folder: Path, write: Any, compression: str) -> None:
         raise PermissionError(13, "Permission denied", f"{folder}/sub")
 
-    monkeypatch.setattr("runtime.volumes.archive.write_archive", refuse)
+    monkeypatch.setattr("runtime.volumes.archives.archive.write_archive", refuse)
     client: Any = FakeClient()
     with pytest.raises(DeployError, match=r"a: .*Permission denied: .*a/sub"):
         await fill_volumes(client, project, {}, print_event)

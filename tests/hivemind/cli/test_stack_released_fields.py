@@ -14,7 +14,7 @@ from api.formats.compose.files import FileAccess
 from hivemind.client.errors import ApiError
 from hivemind.deploying.older_nodes import put_stack
 from hivemind.deploying.project_files import read_project
-from hivemind.watching.events import print_event
+from hivemind.progress.events import print_event
 from tests.support.cluster import Cluster
 from tests.support.released import RELEASES, released_program, unpack_release
 

@@ -31,8 +31,8 @@ from consensus.model.copy_record import DumpLoad
 from consensus.queries.alerts import raise_alert
 from hivemind.cli.main import cli
 from hivemind.cli.output.replication import describe_failover, list_copy_notes
+from hivemind.progress import polling, replication
 from hivemind.terminal.remarks import ExitCode
-from hivemind.watching import polling, replication
 from tests.api.copied_volumes import CopyWorld
 from tests.consensus.apply import test_backup
 from tests.hivemind.cli import test_namespaces

@@ -109,7 +109,7 @@ def test_every_command_gets_its_clients_from_the_session():
     assert found == {
         "cli/connection/session.py",
         "cli/commands/monitoring/status.py",
-        "from_checkout/main.py",
+        "git_deploy_worker/main.py",
     }
 
 

@@ -21,7 +21,7 @@ from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.aws import AwsKey
 from hivemind.cloud.credentials import ExpiringCache, GoogleKey, MachineRole, google_token
 from hivemind.cloud.drivers import Drivers
-from hivemind.cloud.guarded import ErrorTranslatingDriver
+from hivemind.cloud.error_translation import ErrorTranslatingDriver
 from runtime.user_urls import UserUrls
 from tests.hivemind.cloud.servers import URL, Server, served
 

@@ -21,12 +21,12 @@ from consensus.model.copy_record import CopyName, LiveCopy
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
-from consensus.queries.machine_order import JOIN_WITHIN_S, make_machine_request
-from consensus.queries.machine_progress import make_stage_report
+from consensus.queries.nodes.machine_progress import make_stage_report
+from consensus.queries.nodes.machine_request import JOIN_WITHIN_S, make_machine_request
 from consensus.replica.proposer import Committed
 from hivemind.cloud.driver import BrokenMachine, InstanceRequest
 from hivemind.cloud.machines import CloudMachines
-from hivemind.cloud.pools.spare import describe_data_at_risk
+from hivemind.cloud.pools.scale_down import describe_data_at_risk
 from tests.consensus.making import CLUSTER, Feed, facts, spec
 from tests.sim.orchestrator_world import Leadership
 

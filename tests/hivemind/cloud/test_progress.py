@@ -16,7 +16,7 @@ from api.app import create_app
 from consensus import commands
 from consensus.model.cloud_machine import MachinePhase, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
-from consensus.queries.machine_order import derive_token_secret, make_machine_request
+from consensus.queries.nodes.machine_request import derive_token_secret, make_machine_request
 from hivemind.cloud import progress, user_data
 from hivemind.installation.script import script
 from tests.api.conftest import World

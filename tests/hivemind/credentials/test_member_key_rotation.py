@@ -26,15 +26,15 @@ from consensus.model.node import NodeStatus
 from consensus.model.secret import Secret
 from consensus.model.volume import Volume
 from consensus.outcomes import Done, Refusal
-from consensus.queries import sealed
+from consensus.queries.security import sealed
 from consensus.replica.proposer import LocalProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.data_keys import DataKeys
-from hivemind.credentials.identity_keeper import IdentityStore
+from hivemind.credentials.identity_store import IdentityStore
 from hivemind.credentials.member_key_rotation import MemberKeyRotation
 from hivemind.credentials.sealing import MemberKeys, unseal
 from hivemind.credentials.secret_values import SecretValues
-from hivemind.lifecycle.founding import init_cluster
+from hivemind.lifecycle.cluster_init import init_cluster
 from hivemind.peer.identity import Identity
 from runtime.peers.errors import PeerUnreachable
 from tests.consensus.making import facts

@@ -11,9 +11,9 @@ import trio.testing
 
 from consensus.replica.proposer import LocalProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.credentials.identity_keeper import IdentityStore
+from hivemind.credentials.identity_store import IdentityStore
 from hivemind.credentials.renewal import CertificateRenewer
-from hivemind.lifecycle.founding import init_cluster
+from hivemind.lifecycle.cluster_init import init_cluster
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from tests.support.waiting import wait_until_async

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from runtime.container_access import ContainerGone, LogLine, LogLines
-from runtime.gateway.logs import LogRequest
+from runtime.container_gateway.logs import LogRequest
 
 BATCH = 500
 

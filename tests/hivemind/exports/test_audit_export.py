@@ -18,10 +18,10 @@ from consensus.model.audit import AuditNote
 from consensus.replica.proposer import LocalProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.audit_export import AuditExport
-from hivemind.exports.courier import LogShipper
 from hivemind.exports.delivery import Delivery, RejectedItems, TargetAway
 from hivemind.exports.log_formats import encode_bulk
 from hivemind.exports.log_lines import LogChunk
+from hivemind.exports.log_shipper import LogShipper
 from tests.consensus.making import ADMIN, CLUSTER
 
 BEGIN_S = 1000.0

@@ -13,13 +13,13 @@ import trio
 import trio.testing
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsPartialSuccess, ExportLogsServiceResponse
 
-from hivemind.exports import courier as couriers
-from hivemind.exports.answers import PROTOBUF, read_partial_success
+from hivemind.exports import log_shipper as couriers
 from hivemind.exports.container_log import ContainerLog
-from hivemind.exports.courier import LogShipper
 from hivemind.exports.delivery import Delivery, RejectedItems, RequestTooLarge, TargetAway, TargetRefuses
 from hivemind.exports.log_lines import START, LogChunk, LogOrigin, estimate_size
+from hivemind.exports.log_shipper import LogShipper
 from hivemind.exports.positions import Positions
+from hivemind.exports.responses import PROTOBUF, read_partial_success
 from runtime.container_access import LogLine
 from tests.hivemind.exports.fake_logs import FakeLogs
 

@@ -13,11 +13,11 @@ from hivemind.exports.container_log import ContainerLog
 from hivemind.exports.log_lines import LogChunk, LogOrigin
 from hivemind.exports.positions import Positions
 from runtime.container_access import LogLine
+from runtime.container_gateway.local import NodeContainers
 from runtime.engine.base import ContainerState, LogFiles
 from runtime.engine.process.logs import encode_record
-from runtime.gateway.local import NodeContainers
 from runtime.logs.former_container import FormerContainer
-from runtime.logs.kept_logs import RetainedLogs
+from runtime.logs.retained_logs import RetainedLogs
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.tasks.test_transitions import container
 

@@ -17,7 +17,7 @@ from consensus.log import features
 from consensus.model.node import NodeFacts
 from hivemind.installation import method, program, swapper, watcher
 from hivemind.installation.services import Method, SwapRequest, SwapState
-from hivemind.node import engine_memory, facts
+from hivemind.node.host import facts, stored_engine
 from runtime.container_access import GatewayError, NodeUnreachable
 
 REQUEST = SwapRequest(source="n1", digest="new")
@@ -133,7 +133,7 @@ async def test_a_node_with_an_obstacle_names_it_and_refuses(node, obstacle, monk
 @pytest.mark.parametrize("state", SwapState)
 def test_the_level_rises_only_when_there_is_no_way_back(state, new, tmp_path, monkeypatch):
     before = NodeFacts(address="a", api_port=1, peer_port=2, feature_level=features.LEVEL - 1)
-    engine_memory.save(tmp_path, engine_memory.StoredEngine(docker_host="", facts=before))
+    stored_engine.save(tmp_path, stored_engine.StoredEngine(docker_host="", facts=before))
     monkeypatch.setattr(method, "find_home", lambda: tmp_path / "own")
     write_record(tmp_path, state, new)
     is_held = new == "own" and not state.is_final

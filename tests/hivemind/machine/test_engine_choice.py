@@ -13,8 +13,8 @@ from consensus.model.node import NodeFacts
 from hivemind.cli.commands.admin.service import install_service
 from hivemind.config import load
 from hivemind.machine import findings, service
-from hivemind.node import engine_memory
-from hivemind.node.engine import find_engine
+from hivemind.node.host import stored_engine
+from hivemind.node.host.engine import find_engine
 from runtime.engine.docker_api import local_host
 from runtime.engine.errors import EngineUnavailable
 
@@ -55,7 +55,7 @@ def test_the_unit_wants_the_engine(installed, settings, remembered, wanted, warn
     (tmp_path / "config.yaml").write_text(f"data_dir: {tmp_path}\n{settings}\n")
     if remembered is not None:
         facts = NodeFacts(address="10.0.0.1", api_port=1, peer_port=2, engine="docker" if remembered else "process")
-        engine_memory.save(tmp_path, engine_memory.StoredEngine(docker_host=remembered, facts=facts))
+        stored_engine.save(tmp_path, stored_engine.StoredEngine(docker_host=remembered, facts=facts))
     done = CliRunner().invoke(install_service, ["--config", str(tmp_path / "config.yaml")])
     assert done.exit_code == 0, done.output
     units = re.search(r"^Wants=(.*)", (tmp_path / service.NAME).read_text(), re.MULTILINE)[1].split()

@@ -26,7 +26,7 @@ import pytest
 from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig
 from hivemind.machine.findings import Level
-from hivemind.machine.firewall import reading
+from hivemind.machine.firewall import inspection
 from hivemind.machine.firewall.rules import Packet, find_blockers, parse_network
 from runtime.network.namespaces import in_new_network
 from tests.runtime.network.conftest import own_network  # noqa: F401
@@ -57,7 +57,7 @@ def add_link(link="eth0", address=NODE):
 
 def examine(*, advertise=NODE, join=(), has_overlay=True, data_dir=Path("unused")):
     config = DaemonConfig(data_dir=data_dir, advertise=advertise, join=tuple((host, 7946) for host in join))
-    return reading.examine(config, has_overlay=has_overlay)
+    return inspection.examine(config, has_overlay=has_overlay)
 
 
 def summarise(found):
@@ -66,7 +66,7 @@ def summarise(found):
 
 @pytest.fixture(autouse=True)
 def no_proxy(monkeypatch):
-    monkeypatch.setattr(reading, "_find_proxy_ports", list)
+    monkeypatch.setattr(inspection, "_find_proxy_ports", list)
 
 
 @pytest.fixture
@@ -123,7 +123,7 @@ def arrives():
 
 def compare(arrives, ports, context=""):
     """Assert that no verdict contradicts the kernel. Return the verdicts: open, closed or doubt."""
-    tables, verdicts = reading._read_tables(), []
+    tables, verdicts = inspection._read_tables(), []
     for sender, protocol, port in product(SENDERS, ("tcp", "udp"), ports):
         source, destination = parse_network(sender), parse_network(NODE)
         packet = Packet(protocol=protocol, port=port, source=source, destination=destination, link="eth0")
@@ -274,7 +274,7 @@ def test_ufw_needs_ports_only(monkeypatch):
         ("problem", f"{EACH}`{allow(4483, 'tcp')}`"),
         ("note", "`ufw allow 80/tcp && ufw allow 443/tcp`"),
     ]
-    monkeypatch.setattr(reading, "_find_proxy_ports", lambda: [8443])
+    monkeypatch.setattr(inspection, "_find_proxy_ports", lambda: [8443])
     assert summarise(examine())[-1][::2] == ("problem", "`ufw allow 8443/tcp`")
 
 
@@ -355,7 +355,7 @@ def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
     add_link()
     sh(closing)
     assert "VRRP" not in str(examine())
-    monkeypatch.setattr(reading, "runs_keepalived", lambda _: True)
+    monkeypatch.setattr(inspection, "runs_keepalived", lambda _: True)
     [advice] = [advice for _, text, advice in summarise(examine()) if "drops VRRP from other holders" in text]
     sh(advice.split("`")[1].replace("ADDRESS", NEIGHBOUR))
     assert "VRRP" not in str(summarise(examine(join=[NEIGHBOUR])))
@@ -371,5 +371,5 @@ def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
 def test_vrrp_is_opened_in_the_words_of_the_firewall(ruleset, command, monkeypatch):
     add_link()
     load(ruleset)
-    monkeypatch.setattr(reading, "runs_keepalived", lambda _: True)
+    monkeypatch.setattr(inspection, "runs_keepalived", lambda _: True)
     assert [command in advice for _, text, advice in summarise(examine()) if "VRRP" in text] == [True]

@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 
 from hivemind.cluster import known_peers
-from hivemind.node import engine_memory
-from hivemind.node.engine_memory import StoredEngine
+from hivemind.node.host import stored_engine
+from hivemind.node.host.stored_engine import StoredEngine
 from hivemind.node.process import find_previous_address
 from tests.runtime.local_cluster import FACTS
 
@@ -22,7 +22,7 @@ def test_only_a_node_with_others_has_an_address_to_wait_for(tmp_path: Path) -> N
         ("127.0.0.2", ["127.0.0.3"], ""),
     ):
         facts = msgspec.structs.replace(FACTS, address=own)
-        engine_memory.save(tmp_path, StoredEngine(docker_host="", facts=facts))
+        stored_engine.save(tmp_path, StoredEngine(docker_host="", facts=facts))
         peers = [(f"n{i}", address, 7946) for i, address in enumerate([own, *others])]
         (tmp_path / known_peers.FILE).write_bytes(msgspec.msgpack.encode(peers))
         assert find_previous_address(tmp_path) == expected

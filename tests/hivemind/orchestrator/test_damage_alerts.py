@@ -6,9 +6,9 @@ from unittest.mock import Mock
 
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import Alert, AlertKind, Severity
-from consensus.queries.damage import MIN_ALERT_DURATION_S
+from consensus.queries.volumes.damage import MIN_ALERT_DURATION_S
 from hivemind.alerting.notifier import NotificationTiming
-from hivemind.orchestrator.volumes.keeper import VolumeController
+from hivemind.orchestrator.volumes.controller import VolumeController
 from tests.consensus.making import Feed
 
 

@@ -15,7 +15,7 @@ from consensus.model.hook import Hook, Hooks
 from consensus.model.restart import RestartPolicy
 from consensus.model.strategy import RollingUpdate
 from consensus.model.task import Health, TaskState, TaskStatus
-from hivemind.orchestrator import replicas, rolling, rollout
+from hivemind.orchestrator.apps import replicas, rolling, rollout
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 

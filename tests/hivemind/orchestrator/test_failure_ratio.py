@@ -8,7 +8,7 @@ from consensus import commands as c
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.strategy import RollingUpdate, Simple, Strategy
 from consensus.model.task import TaskState, TaskStatus
-from hivemind.orchestrator import replicas, rolling, rollout
+from hivemind.orchestrator.apps import replicas, rolling, rollout
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 

@@ -17,10 +17,10 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from consensus.model.wait import AwaitsMove
 from consensus.outcomes import Refusal
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.deadline import awaits_work
-from consensus.queries.drain import measure_drain_progress
-from consensus.queries.volume_groups import list_placed_users
+from consensus.queries.apps.deadline import awaits_work
+from consensus.queries.nodes.drain import measure_drain_progress
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.volume_groups import list_placed_users
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.plans import Plans
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics

@@ -15,7 +15,7 @@ from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, DeploymentStatus, batch_size
 from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.model.task import Health
-from hivemind.orchestrator import replicas, rolling, rollout
+from hivemind.orchestrator.apps import replicas, rolling, rollout
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 

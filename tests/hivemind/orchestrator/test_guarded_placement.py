@@ -17,7 +17,9 @@ from consensus.replica.events import History
 from consensus.replica.fingerprint import Fingerprint
 from consensus.replica.restoring import restore_image
 from consensus.replica.snapshot import StateSnapshot
-from hivemind.orchestrator import global_apps, placement, replicas, unisolated
+from hivemind.orchestrator.apps import global_apps, replicas
+from hivemind.orchestrator.nodes import unisolated
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import CLUSTER, Feed, facts, running, spec
 from tests.runtime.network.nft.overlay_state import policy

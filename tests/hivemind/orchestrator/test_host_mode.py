@@ -10,7 +10,7 @@ from consensus.model.app_spec import Port
 from consensus.model.deployment import Change, Move
 from consensus.model.service import ServicePort
 from consensus.model.strategy import BlueGreen, Canary, RollingUpdate
-from hivemind.orchestrator import rollout
+from hivemind.orchestrator.apps import rollout
 from tests.consensus.apply.test_deployment import move
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_node_ports import cluster, rounds

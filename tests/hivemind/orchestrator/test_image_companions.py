@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.image import ImageFound
 from consensus.model.image_update import ImageUpdates
-from consensus.queries.image_updates import list_due_images
-from hivemind.orchestrator.image_updates import ImageWatcher
+from consensus.queries.apps.image_updates import list_due_images
+from hivemind.orchestrator.apps.image_updates import ImageWatcher
 from tests.consensus.making import Feed, spec
 
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")

@@ -7,8 +7,10 @@ from consensus.model.copy_record import FoundCopy
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume_group import LEASE_S
-from consensus.queries.drain import count_available
-from hivemind.orchestrator import placement, replicas, rescheduling
+from consensus.queries.nodes.drain import count_available
+from hivemind.orchestrator.apps import replicas
+from hivemind.orchestrator.nodes import rescheduling
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes.failover import describe_blocked_failover
 from tests.consensus.making import running, spec

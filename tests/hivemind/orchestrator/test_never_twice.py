@@ -11,8 +11,9 @@ from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.node import NodeStatus
 from consensus.model.strategy import Canary, RollingUpdate, Simple, Strategy
 from consensus.model.task import Task
-from consensus.queries.drain import DrainItem, measure_drain_progress
-from hivemind.orchestrator import replicas, rescheduling, rolling, rollout
+from consensus.queries.nodes.drain import DrainItem, measure_drain_progress
+from hivemind.orchestrator.apps import replicas, rolling, rollout
+from hivemind.orchestrator.nodes import rescheduling
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 

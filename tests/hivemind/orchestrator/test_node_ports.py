@@ -14,7 +14,8 @@ from consensus.model.resources import Resources
 from consensus.model.side_container import SideContainer
 from consensus.model.wait import AwaitsPort
 from consensus.outcomes import Refusal
-from hivemind.orchestrator import global_apps, placement, replicas, rolling, rollout
+from hivemind.orchestrator.apps import global_apps, replicas, rolling, rollout
+from hivemind.orchestrator.placing import placement
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import SILENCE
 

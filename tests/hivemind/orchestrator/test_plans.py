@@ -9,12 +9,12 @@ import pytest
 from consensus import commands as c
 from consensus.model.job import JobSpec
 from consensus.store.state import State
-from hivemind.orchestrator.agenda import Timers
 from hivemind.orchestrator.changed_names import ChangedNames
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.observer import Observer
+from hivemind.orchestrator.nodes.observer import Observer
 from hivemind.orchestrator.plans import Plans
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.timers import Timers
 from tests.consensus.making import Feed, spec
 
 INF = float("inf")

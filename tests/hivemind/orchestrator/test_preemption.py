@@ -7,7 +7,9 @@ import pytest
 from consensus import commands as c
 from consensus.log.features import LEVEL, compute_level
 from consensus.model.wait import AwaitsRoom
-from hivemind.orchestrator import failure_alerts, placement, replicas
+from hivemind.orchestrator.alerts import failure_alerts
+from hivemind.orchestrator.apps import replicas
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, running, spec
 

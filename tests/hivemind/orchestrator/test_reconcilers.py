@@ -17,25 +17,18 @@ from consensus.model.node import NodeStatus, Taint
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.workload import Toleration
 from consensus.outcomes import Refusal
-from consensus.queries.restores import is_held
+from consensus.queries.backups.restores import is_held
 from consensus.store.state import State
-from hivemind.orchestrator import (
-    failure_alerts,
-    global_apps,
-    jobs,
-    mass_loss,
-    placement,
-    replicas,
-    rescheduling,
-    rolling,
-    rollout,
-    runs,
-)
-from hivemind.orchestrator.backups import BackupWatch
+from hivemind.orchestrator.alerts import failure_alerts
+from hivemind.orchestrator.apps import global_apps, replicas, rolling, rollout
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.dry_run import dry_run
 from hivemind.orchestrator.members import MemberState, MemberView
-from hivemind.orchestrator.observer import Evidence
+from hivemind.orchestrator.nodes import mass_loss, rescheduling
+from hivemind.orchestrator.nodes.observer import Evidence
+from hivemind.orchestrator.placing import placement
+from hivemind.orchestrator.placing.dry_run import dry_run
+from hivemind.orchestrator.scheduled import jobs, runs
+from hivemind.orchestrator.scheduled.backups import BackupWatch
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, running, spec

@@ -10,8 +10,8 @@ from consensus.model.deployment import Change
 from consensus.model.strategy import RollingUpdate
 from consensus.model.tenant import Quotas, Tenant
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
-from consensus.queries.deadline import find_deadline_s
-from hivemind.orchestrator import rolling
+from consensus.queries.apps.deadline import find_deadline_s
+from hivemind.orchestrator.apps import rolling
 from hivemind.orchestrator.volumes.groups import make_plan
 from hivemind.orchestrator.volumes.growth import RETRY_S, ReplicaGrowth
 from runtime.volumes.gateway import POOL_CAPACITY, USAGE

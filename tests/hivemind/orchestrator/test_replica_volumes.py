@@ -11,7 +11,8 @@ from consensus.model.node import NodeStatus
 from consensus.model.strategy import BlueGreen, RollingUpdate
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
-from hivemind.orchestrator import replicas, rescheduling, rolling, rollout
+from hivemind.orchestrator.apps import replicas, rolling, rollout
+from hivemind.orchestrator.nodes import rescheduling
 from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_reconcilers import place_all
 from tests.hivemind.orchestrator.test_volume_writers import _work

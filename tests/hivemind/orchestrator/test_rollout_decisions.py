@@ -16,9 +16,9 @@ from consensus.model.node import NodeStatus
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Strategy, Variant
 from consensus.model.task import Health
 from consensus.store.state import State
-from hivemind.orchestrator import replicas, rolling, rollout
+from hivemind.orchestrator.apps import replicas, rolling, rollout
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.observer import Observer
+from hivemind.orchestrator.nodes.observer import Observer
 from hivemind.orchestrator.plans import Plans
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, running, spec

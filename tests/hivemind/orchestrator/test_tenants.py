@@ -10,7 +10,8 @@ from consensus import commands as c
 from consensus.model.network import OverlayMode
 from consensus.model.node import TENANT_LABEL
 from consensus.model.tenant import Tenant
-from hivemind.orchestrator import placement, replicas
+from hivemind.orchestrator.apps import replicas
+from hivemind.orchestrator.placing import placement
 from tests.consensus.making import Feed, facts, spec
 from tests.hivemind.orchestrator.test_preemption import IDLE, place
 

@@ -6,7 +6,7 @@ from consensus import commands as c
 from consensus.model.deployment import Change, Move
 from consensus.model.strategy import RollingUpdate
 from consensus.model.task import TaskState, TaskStatus
-from hivemind.orchestrator import rolling, rollout
+from hivemind.orchestrator.apps import rolling, rollout
 from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 

@@ -8,12 +8,12 @@ from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 from consensus.outcomes import Refusal
-from consensus.queries.drain import measure_drain_progress
-from consensus.queries.replica_volumes import OWNER
-from consensus.queries.volume_groups import find_group
-from consensus.queries.volume_moves import list_mirrored
-from hivemind.cloud.pools.spare import ScaleDownSimulation, describe_data_at_risk, explain_why_kept
-from hivemind.orchestrator import rolling
+from consensus.queries.nodes.drain import measure_drain_progress
+from consensus.queries.volumes.replica_volumes import OWNER
+from consensus.queries.volumes.volume_groups import find_group
+from consensus.queries.volumes.volume_moves import list_mirrored
+from hivemind.cloud.pools.scale_down import ScaleDownSimulation, describe_data_at_risk, explain_why_kept
+from hivemind.orchestrator.apps import rolling
 from tests.consensus.making import spec
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
 

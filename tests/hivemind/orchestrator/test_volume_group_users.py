@@ -8,9 +8,9 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.volume_groups import find_group
-from hivemind.orchestrator import global_apps, replicas
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.volume_groups import find_group
+from hivemind.orchestrator.apps import global_apps, replicas
 from hivemind.orchestrator.volumes.failover import choose_copy
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus

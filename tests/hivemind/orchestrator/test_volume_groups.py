@@ -28,11 +28,13 @@ from consensus.model.volume_group import (
 from consensus.model.wait import AwaitsMove
 from consensus.outcomes import Refusal
 from consensus.queries.alerts import raise_alert
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.volume_groups import find_group, has_lost_writer, is_in_pool
-from consensus.queries.volume_moves import explain_move
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.volume_groups import find_group, has_lost_writer, is_in_pool
+from consensus.queries.volumes.volume_moves import explain_move
 from consensus.store.indexes import rebuild_indexes
-from hivemind.orchestrator import placement, replicas, rescheduling
+from hivemind.orchestrator.apps import replicas
+from hivemind.orchestrator.nodes import rescheduling
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed
 from hivemind.orchestrator.volumes.failover import PromotionChoice, choose_copy

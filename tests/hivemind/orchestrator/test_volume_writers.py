@@ -21,9 +21,10 @@ from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import Refusal
-from consensus.queries.drain import measure_drain_progress
-from consensus.queries.writers import find_contested_volume, map_blockers
-from hivemind.orchestrator import global_apps, replicas, rescheduling, rolling, rollout
+from consensus.queries.nodes.drain import measure_drain_progress
+from consensus.queries.volumes.writers import find_contested_volume, map_blockers
+from hivemind.orchestrator.apps import global_apps, replicas, rolling, rollout
+from hivemind.orchestrator.nodes import rescheduling
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import place_all
 

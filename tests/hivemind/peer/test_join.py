@@ -16,7 +16,7 @@ from api.auth.passwords import Argon2Hasher
 from consensus.model.node import NodeFacts
 from hivemind.config import load
 from hivemind.lifecycle.errors import StartupError
-from hivemind.lifecycle.obtain import obtain_identity
+from hivemind.lifecycle.node_identity import obtain_identity
 from hivemind.peer import (
     PeerConfig,
     PeerIncompatible,
@@ -29,8 +29,8 @@ from hivemind.peer import (
 from hivemind.peer.ca import ClusterCA, load_certificate, make_csr, make_key
 from hivemind.peer.join import identify_peer, request_secret_proof
 from hivemind.peer.names import certificate_name
+from hivemind.peer.shared_secret_auth import Vouch, derive_join_secret, respond_to_challenge
 from hivemind.peer.token import JoinToken, make_token, secret_hash, secret_matches
-from hivemind.peer.vouch import Vouch, derive_join_secret, respond_to_challenge
 
 SECRET = bytes(range(20))
 DAY_S = 86_400

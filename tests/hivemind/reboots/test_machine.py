@@ -5,7 +5,7 @@ import os
 import pytest
 
 from consensus import commands as c
-from consensus.queries.reboots import find_reboot
+from consensus.queries.nodes.reboots import find_reboot
 from hivemind.reboots import machine
 from runtime.container_access import GatewayError
 from tests.hivemind.orchestrator.test_volume_groups import Cluster

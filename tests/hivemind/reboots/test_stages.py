@@ -9,11 +9,11 @@ from consensus import commands as c
 from consensus.commands.reboot import RebootPosition
 from consensus.model.address import FloatingAddress
 from consensus.outcomes import Refusal
-from consensus.queries.reboots import find_reboot
-from hivemind.reboots import gaps
+from consensus.queries.nodes.reboots import find_reboot
+from hivemind.reboots import downtime
 from hivemind.reboots.machine import MachineStatus
+from hivemind.reboots.node_inspection import fetch_address_holders
 from hivemind.reboots.stages import Observation, SendRebootRequest, decide
-from hivemind.reboots.survey import fetch_address_holders
 from runtime.addresses.services import AddressStatus
 from runtime.container_access import NodeUnreachable
 from tests.consensus.apply import overlaps
@@ -45,7 +45,7 @@ def begin(cluster, *, accept_gap=False):
 
 
 def list_gaps(state, node_id, voters, up):
-    return gaps.list_downtime(state, node_id, voters, up, {})
+    return downtime.list_downtime(state, node_id, voters, up, {})
 
 
 def test_the_quorum_is_a_gap_exactly_if_the_other_voters_that_are_up_are_no_majority():
@@ -79,12 +79,12 @@ def test_data_is_a_gap_unless_a_complete_copy_can_take_over():
 
 
 def place_address(*, held, fit):
-    return {ADDRESS: gaps.AddressHolders(set(held.split()), set(fit.split()))}
+    return {ADDRESS: downtime.AddressHolders(set(held.split()), set(fit.split()))}
 
 
 def test_an_address_that_no_other_node_can_take_is_a_gap():
     cluster, alone = Cluster(), place_address(held="n1", fit="n1")
-    assert [bool(gaps.list_downtime(cluster.state, each, ALL, ALL, alone)) for each in ALL] == [True, False, False]
+    assert [bool(downtime.list_downtime(cluster.state, each, ALL, ALL, alone)) for each in ALL] == [True, False, False]
     begin(cluster, accept_gap=True)
     assert ADDRESS in look(cluster, addresses=place_address(held="n1", fit="n2")).message
     advance(cluster, addresses=place_address(held="n1", fit=""))

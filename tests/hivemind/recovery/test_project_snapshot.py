@@ -15,7 +15,7 @@ from hivemind.recovery.export.point import ExportError
 from hivemind.recovery.export.stacks import StackPoint
 from hivemind.recovery.project_snapshot import add_project
 from runtime.backups.repository.restic import store
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from tests.hivemind.recovery.test_stack_export import SHOP, WEB
 from tests.support.repositories import PASSPHRASE, make_repository
 from tests.support.restic import run_restic

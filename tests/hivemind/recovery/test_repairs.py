@@ -22,7 +22,7 @@ from consensus.raft.journal import Journal
 from consensus.raft.record import REGULAR
 from consensus.raft.storage import create_storage, open_storage
 from consensus.replica import snapshot
-from consensus.replica.dropping import DROPPABLE_TABLES, remove_row
+from consensus.replica.row_repair import DROPPABLE_TABLES, remove_row
 from consensus.replica.state_machine import StateMachine
 from hivemind.cli.commands.admin.admin import admin
 from hivemind.recovery import backup_file

@@ -25,7 +25,7 @@ from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.cli.main import cli
 from hivemind.peer.identity import Identity
-from hivemind.recovery.lacks import list_lost_with_nodes
+from hivemind.recovery.missing_resources import list_lost_with_nodes
 from hivemind.recovery.offline import replay
 from hivemind.recovery.restoring import RestoreSummary, restore
 from tests import stored

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from consensus.model.recovery_point import RecoveryPoint
 from consensus.store.tables import TABLES
 from hivemind.config import load
-from hivemind.recovery import declared, portable_settings
+from hivemind.recovery import portable_settings, user_changes
 from hivemind.settings import SETTINGS
 from runtime.backups.clusters.choice import ClusterChoice
 from runtime.backups.clusters.incarnations import choose_cluster, describe_duplicate, list_history
@@ -115,7 +115,7 @@ def test_unrelated_clusters_may_share_a_repository():
 
 
 def test_the_exceptions_name_tables():
-    assert declared.OBSERVED_TABLES | declared.DECLARED_FIELDS.keys() <= TABLES.keys()
+    assert user_changes.OBSERVED_TABLES | user_changes.DECLARED_FIELDS.keys() <= TABLES.keys()
 
 
 @pytest.mark.parametrize("name", portable_settings.PORTABLE)

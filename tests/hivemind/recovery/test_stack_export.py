@@ -24,8 +24,8 @@ from hivemind.cli.main import cli
 from runtime.backups.repository.names import IMAGES, mark_owner, name_blob
 from runtime.backups.repository.repository import Repository
 from runtime.databases.catalog import Base, BaseFacts, Chunk, History
-from runtime.volumes import sealing
-from runtime.volumes.archive import write_archive
+from runtime.volumes.archives import sealing
+from runtime.volumes.archives.archive import write_archive
 from runtime.volumes.backups.dump_format import DumpPacker
 from tests.support.repositories import PASSPHRASE, back_up, make_repository
 

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from consensus.commands import DeleteAddress, LabelNode
 from consensus.model.setting import Setting
-from consensus.queries.domains import API_DOMAIN
+from consensus.queries.network.domains import API_DOMAIN
 from runtime.addresses import connections, keepalived
 from runtime.addresses import holder as holder_module
+from runtime.addresses.cleanup import remove_all
 from runtime.addresses.probe import probe
-from runtime.addresses.remains import remove_all
 from runtime.addresses.services import ADDRESS_PROBE, AddressStatus, ProbeRequest
 from runtime.addresses.sites import Site
 from runtime.addresses.vrrp import ADVERT_S

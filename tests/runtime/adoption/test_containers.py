@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from runtime.adoption.containers import restore_project, stop_project
-from runtime.adoption.survey import list_containers
+from runtime.adoption.inventory import list_containers
 from runtime.engine.base import ContainerSpec
 from runtime.engine.errors import EngineBusy
 from tests.runtime.fake_engine import FakeEngine

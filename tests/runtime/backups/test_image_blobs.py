@@ -28,7 +28,7 @@ LAYER = random.Random(1).randbytes(3 * PART + 100)
 @pytest.fixture
 async def repository(tmp_path, monkeypatch):
     monkeypatch.setattr(image_blobs, "PART_BYTES", PART)
-    monkeypatch.setattr("runtime.volumes.sealing.MEMORY_BYTES", 1 << 16)
+    monkeypatch.setattr("runtime.volumes.archives.sealing.MEMORY_BYTES", 1 << 16)
     return await make_repository(tmp_path / "repository")
 
 

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 async def world(tmp_path, nursery, monkeypatch):
     """Node n1 has two images, and n2 has none."""
-    monkeypatch.setattr("runtime.volumes.sealing.MEMORY_BYTES", 8192)
+    monkeypatch.setattr("runtime.volumes.archives.sealing.MEMORY_BYTES", 8192)
     registries = Registries(tmp_path, nursery)
     await registries.join("n1")
     for name in ("web", "api"):

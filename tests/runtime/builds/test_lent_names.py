@@ -19,7 +19,7 @@ from runtime.engine.image_build import BuildRequest
 from runtime.engine.registry_login import NoLogins
 from runtime.node.conditions import NodeConditions
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, PullSource
-from runtime.tasks.lent_names import TemporaryImageTags
+from runtime.tasks.temporary_image_tags import TemporaryImageTags
 from tests.runtime.builds.test_node import _KEEPER, _LIMITS, _context, _make_content
 from tests.support.images import BUSYBOX_IMAGE
 

@@ -23,7 +23,7 @@ from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.engine.registry_login import NoLogins
 from runtime.node.conditions import NodeConditions
 from runtime.registry.blobs import Blobs
-from runtime.tasks.lent_names import TemporaryImageTags
+from runtime.tasks.temporary_image_tags import TemporaryImageTags
 from tests.support.images import BUSYBOX_IMAGE
 
 pytestmark = pytest.mark.docker

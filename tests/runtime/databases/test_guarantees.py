@@ -15,7 +15,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.alert import AlertKind, Severity
-from runtime.databases import commit_alerts, confirmation, watch
+from runtime.databases import commit_alerts, supervisor, sync_replication
 from tests.runtime.databases.watched_server import DATA, make_template, open_watched_server
 from tests.support.postgres_images import find_bin, why_missing
 
@@ -42,9 +42,9 @@ def opened(version, tmp_path, monkeypatch):
     for module, name, value in [
         (commit_alerts, "UNCONFIRMED_S", 0.0),
         (commit_alerts, "BLOCKED_S", 6.5),
-        (confirmation, "_TICK_S", 0.2),
-        (confirmation, "_FIRST_PAUSE_S", 0.5),
-        (watch, "_TICK_S", 0.1),
+        (sync_replication, "_TICK_S", 0.2),
+        (sync_replication, "_FIRST_PAUSE_S", 0.5),
+        (supervisor, "_TICK_S", 0.1),
     ]:
         monkeypatch.setattr(module, name, value)
     yield lambda: open_watched_server(*version, tmp_path)
@@ -334,8 +334,8 @@ async def close_template(server):
     ],
 )
 async def test_a_lost_login_is_announced_and_blocks_no_commit(synchronous, monkeypatch, lock_out, cause):
-    monkeypatch.setattr(watch, "LOGIN_TEST_S", 0.5)
-    monkeypatch.setattr(watch, "_LOGIN_AGAIN_S", 0.1)
+    monkeypatch.setattr(supervisor, "LOGIN_TEST_S", 0.5)
+    monkeypatch.setattr(supervisor, "_LOGIN_AGAIN_S", 0.1)
     async with synchronous() as server:
         await lock_out(server)
         await server.wait_alert(cause, AT_RISK)

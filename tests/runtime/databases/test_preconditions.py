@@ -5,7 +5,7 @@ from importlib.resources import files
 
 import pytest
 
-from consensus.model.server_options import is_off, is_zero, read_options
+from consensus.model.postgres_options import is_off, is_zero, read_options
 from runtime.databases.preconditions import NAMES, Configuration, FileEntry, Setting, explain_standby_blocker
 
 

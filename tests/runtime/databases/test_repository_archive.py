@@ -9,7 +9,7 @@ from runtime.backups.repository.repository import Repository
 from runtime.databases.archive import ObjectDamaged
 from runtime.databases.catalog import Base, Chunk
 from runtime.databases.repository_archive import RepositoryArchive
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from tests.support.damage import BAD_SECTOR, emulate_bad_sectors
 from tests.support.repositories import make_repository
 

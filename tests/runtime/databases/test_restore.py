@@ -16,7 +16,7 @@ from runtime.databases.catalog import Base, BaseFacts, Chunk
 from runtime.databases.repository_archive import open_archive
 from runtime.databases.restore import Restorer
 from runtime.databases.services import RestoreRequest
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.names import backup_name
 from runtime.volumes.results import ArchiveRefused, VolumeError

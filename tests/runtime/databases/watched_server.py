@@ -21,11 +21,11 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.alert import AlertKind
-from runtime.databases.confirmation import name_standby
 from runtime.databases.server import STREAM_SLOTS
 from runtime.databases.services import RECEIVE
 from runtime.databases.settings import MARKER_DIRECTORY, ROLE
-from runtime.databases.watch import ServerSupervisor, SupervisorDeps
+from runtime.databases.supervisor import ServerSupervisor, SupervisorDeps
+from runtime.databases.sync_replication import name_standby
 from runtime.engine.base import ContainerState
 from runtime.engine.errors import EngineUnavailable
 from runtime.volumes.results import VolumeError

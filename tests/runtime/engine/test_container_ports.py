@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from runtime.container_access import ContainerGone
+from runtime.container_gateway.ports import open_port
 from runtime.engine.base import ContainerPort
-from runtime.gateway.ports import open_port
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0", "127.0.0.1"])

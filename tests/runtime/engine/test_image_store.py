@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from consensus.model.node import ConditionKind
-from hivemind.machine.examination import _examine_engine_disks
+from hivemind.machine.doctor import _examine_engine_disks
 from runtime.engine.base import EngineInfo
 from runtime.engine.image_store import find_image_root
 from runtime.node import disks

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 import trio
 
-from consensus.queries.expected_ports import ExpectedPorts
+from consensus.queries.apps.expected_ports import ExpectedPorts
 from runtime.engine.base import ImageRef
 from runtime.health.inferred_ports import list_image_ports, plan_wait
 from runtime.health.postgres_ping import is_rejecting

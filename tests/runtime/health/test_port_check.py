@@ -13,11 +13,11 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from consensus.model.findings import FindingKind, TaskFinding
-from consensus.model.older_messages import read_findings
+from consensus.model.legacy_messages import read_findings
 from consensus.model.task import Health, TaskStatus
-from consensus.queries.awaited_ports import AwaitedPorts
+from consensus.queries.apps.awaited_ports import AwaitedPorts
 from runtime.engine.base import ContainerState
-from runtime.health.checkup import Verdict
+from runtime.health.aggregation import Verdict
 from runtime.health.port_check import check_ports
 from runtime.health.port_verdict import LISTENS, Listener, PortEvaluator, PortTarget, SocketSnapshot
 from runtime.health.sockets import inspect_sockets

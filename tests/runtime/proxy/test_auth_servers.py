@@ -21,11 +21,11 @@ from consensus.model.node import ConditionKind
 from consensus.model.route_login import RouteLogin
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Tenant
-from runtime.proxy.plan import app_targets
+from runtime.proxy.route_targets import app_targets
 from tests.consensus.making import ADMIN
 from tests.runtime.local_cluster import FACTS, NODE, LocalCluster
 from tests.runtime.proxy.test_driver import SHOP, Load, proxies
-from tests.runtime.proxy.test_plan import Table
+from tests.runtime.proxy.test_route_targets import Table
 from tests.support.waiting import wait_until_async
 
 BARRED = "networks or network policies keep"

@@ -21,7 +21,7 @@ from runtime.proxy.forward_auth import name_backend
 from runtime.proxy.haproxy import find_program
 from runtime.proxy.htpasswd import User, parse_users
 from runtime.proxy.login import NO_LOGINS, Logins
-from runtime.proxy.plan import Replica, RouteTarget, differ_in_servers_only, parse_target_app
+from runtime.proxy.route_targets import Replica, RouteTarget, differ_in_servers_only, parse_target_app
 
 _PRINTABLE = st.text(
     st.characters(min_codepoint=32, blacklist_characters="\x7f", blacklist_categories=("Cs",)), min_size=1

@@ -12,11 +12,12 @@ from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
 from consensus.model.task import Health, TaskState
 from consensus.model.volume_group import VolumePolicy
-from consensus.queries.volume_groups import list_placed_users
-from hivemind.orchestrator import placement, replicas, rolling
+from consensus.queries.volumes.volume_groups import list_placed_users
+from hivemind.orchestrator.apps import replicas, rolling
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes.groups import make_plan
-from runtime.proxy.plan import TargetTable
+from runtime.proxy.route_targets import TargetTable
 from tests.consensus.making import running
 from tests.hivemind.orchestrator.test_volume_groups import Cluster
 from tests.runtime.proxy.test_hold_plan import ROUTES

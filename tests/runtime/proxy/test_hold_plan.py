@@ -9,9 +9,9 @@ from consensus.model.dependency import Dependency
 from consensus.model.http_route import HttpRoute
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
-from consensus.queries.endpoints import is_endpoint
+from consensus.queries.network.endpoints import is_endpoint
 from runtime.proxy.drain import choose_drain_timeout_s
-from runtime.proxy.plan import Hold, TargetTable
+from runtime.proxy.route_targets import Hold, TargetTable
 from tests.consensus.making import running, spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
 

@@ -26,7 +26,7 @@ from consensus.model.task import Health
 from runtime.proxy import assembly, drain, driver, holding
 from runtime.proxy.config import NodeEnvironment
 from runtime.proxy.gate import ResponseGate
-from runtime.proxy.plan import Hold
+from runtime.proxy.route_targets import Hold
 from runtime.proxy.workers import list_streams
 from tests.runtime.proxy.test_connections import UPGRADE, add_app, close_at_the_end, echoes, send, start_web, until
 from tests.runtime.proxy.test_driver import SHOP, proxies, web

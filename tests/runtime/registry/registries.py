@@ -18,9 +18,9 @@ from consensus.replica.proposer import LocalProposer
 from runtime.registry.blobs import Blobs
 from runtime.registry.content import Content
 from runtime.registry.digests import compute_digest
+from runtime.registry.maintenance import RegistryMaintenance
 from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST
 from runtime.registry.server import ContentServer
-from runtime.registry.upkeep import RegistryMaintenance
 from tests.consensus.making import founded_machine
 from tests.runtime.local_cluster import FACTS
 from tests.runtime.peer_net import PeerNet

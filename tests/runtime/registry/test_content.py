@@ -12,11 +12,11 @@ import trio
 
 from consensus.commands import ForgetImages, RemoveImageName
 from runtime.peers.errors import PeerRefusal
-from runtime.registry.collection import REPLACED_RETENTION_S
+from runtime.registry.blob_readers import READ_SMALL, SMALL_BYTES
 from runtime.registry.content import ImageRefused
 from runtime.registry.digests import compute_digest
+from runtime.registry.garbage_collection import REPLACED_RETENTION_S
 from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST
-from runtime.registry.reading import READ_SMALL, SMALL_BYTES
 from tests.runtime.registry.registries import NAMES, Registries, index_of, manifest_of, part_of
 
 DAY_S = 86400.0

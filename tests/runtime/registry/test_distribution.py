@@ -16,8 +16,8 @@ from runtime.registry.blobs import Blobs
 from runtime.registry.content import Content
 from runtime.registry.digests import compute_digest
 from runtime.registry.distribution import UPLOAD_IDLE_S, Distribution
+from runtime.registry.maintenance import RegistryMaintenance
 from runtime.registry.messages import RegistryCaller, RegistryRequest, RegistryResponse
-from runtime.registry.upkeep import RegistryMaintenance
 from tests.consensus.making import founded_machine
 from tests.runtime.peer_net import PeerNet
 from tests.support.waiting import wait_until_async

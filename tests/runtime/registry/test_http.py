@@ -15,15 +15,15 @@ import pytest
 import trio
 import trio.testing
 
+from runtime.registry.blob_readers import BlobUnavailable, LocalFile
+from runtime.registry.blob_upload import IncomingBlob
 from runtime.registry.blobs import Blobs
 from runtime.registry.content import Content
 from runtime.registry.digests import compute_digest
 from runtime.registry.distribution import Distribution
-from runtime.registry.door import RegistryListener
 from runtime.registry.http import serve_connection
-from runtime.registry.incoming import IncomingBlob
+from runtime.registry.listener import RegistryListener
 from runtime.registry.messages import RegistryRequest, RegistryResponse, error_response
-from runtime.registry.reading import BlobUnavailable, LocalFile
 from tests.consensus.making import founded_machine
 from tests.runtime.peer_net import PeerNet
 from tests.support.addresses import free_addresses

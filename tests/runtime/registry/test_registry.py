@@ -14,9 +14,9 @@ from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineError, ImagePullFailed
 from runtime.registry.blobs import GRACE_PERIOD_S
-from runtime.registry.collection import LOST_NODE_GRACE_S, REPLACED_RETENTION_S
 from runtime.registry.distribution import Distribution
-from runtime.registry.door import RegistryListener
+from runtime.registry.garbage_collection import LOST_NODE_GRACE_S, REPLACED_RETENTION_S
+from runtime.registry.listener import RegistryListener
 from runtime.registry.paths import to_engine_name
 from runtime.registry.source import ClusterSource
 from tests.runtime.registry.registries import Registries, RegistryNode

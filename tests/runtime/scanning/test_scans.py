@@ -31,7 +31,7 @@ from runtime.scanning.database import OFF, JavaDatabase, VulnerabilityDatabase
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest
 from runtime.scanning.node import NodeScans
 from runtime.scanning.packages import PackageLists
-from runtime.scanning.running import RunningScans
+from runtime.scanning.running_images import RunningScans
 from runtime.scanning.trivy import MEMORY_LIMIT_KB, Trivy
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, PullSource
 from tests.runtime.local_cluster import NODE, LocalCluster

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
-from runtime.supervision.containment import UnitErrorBoundary, catch_and_report, collect, describe, leave_out_failing
+from runtime.supervision.error_boundary import UnitErrorBoundary, catch_and_report, collect, describe, leave_out_failing
 from runtime.supervision.failures import QUIET_S, Failures
 from runtime.supervision.restarts import LAST_PAUSE_S, keep_running
 from runtime.supervision.supervisor import Component, Supervisor

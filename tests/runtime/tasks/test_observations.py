@@ -11,8 +11,8 @@ from consensus.model.app import ObservedPorts
 from consensus.model.app_spec import STACK_LABEL, Port
 from consensus.model.health_check import HealthCheck
 from consensus.model.task import Health
-from consensus.queries.awaited_ports import AwaitedPorts, find_awaited_ports
-from consensus.queries.expected_ports import find_expected_ports
+from consensus.queries.apps.awaited_ports import AwaitedPorts, find_awaited_ports
+from consensus.queries.apps.expected_ports import find_expected_ports
 from runtime.tasks.effects import StartPortCheck
 from runtime.tasks.inputs import ContainerListed, Desired, Permitted, PortsProbed
 from tests.consensus.making import Feed, spec

@@ -18,7 +18,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.restart import RestartPolicy
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Health, Task, TaskState
-from consensus.queries.writers import awaits_end_of
+from consensus.queries.volumes.writers import awaits_end_of
 from runtime.agent import Agent
 from runtime.engine.base import HOLDER_IMAGE, ContainerState
 from tests.runtime.fake_engine import FakeEngine

@@ -11,7 +11,7 @@ from consensus.model.health_check import HealthCheck, TcpProbe
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ImageHealthCheck
-from runtime.health.checkup import blame_check
+from runtime.health.aggregation import blame_check
 from runtime.health.plan import Rules
 from runtime.health.tracker import HealthTracker
 from runtime.tasks.effects import Stop

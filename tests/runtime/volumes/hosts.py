@@ -19,7 +19,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume_group import StoragePoolReport
 from consensus.outcomes import Refusal
-from consensus.queries.undo import find_undo
+from consensus.queries.backups.undo import find_undo
 from consensus.replica import snapshot
 from consensus.replica.proposer import Committed
 from consensus.replica.restoring import restore_image
@@ -30,12 +30,12 @@ from runtime import labels
 from runtime.engine.process.engine import ProcessEngine
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.data import VolumeData
-from runtime.volumes.folder_plan import SyncReport
+from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool.pool import StoragePool
-from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import ArrivedData
+from runtime.volumes.sync.folder_plan import SyncReport
 from tests.consensus.making import CLUSTER, Feed, facts, running
-from tests.runtime.volumes.test_folder_sync import pack
+from tests.runtime.volumes.sync.test_folder_sync import pack
 from tests.support.pools import SMALL
 
 

@@ -23,7 +23,7 @@ from consensus.store.state import State
 from runtime.peers.errors import PeerError
 from runtime.peers.nodes import Nodes
 from runtime.volumes import data as data_module
-from runtime.volumes.archive import ArchiveError
+from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.gateway import (
     COPY,
@@ -51,7 +51,7 @@ from runtime.volumes.results import (
 from tests.consensus.making import CLUSTER
 from tests.runtime.peer_net import PeerNet
 from tests.runtime.volumes.hosts import World
-from tests.runtime.volumes.test_folder_sync import write
+from tests.runtime.volumes.sync.test_folder_sync import write
 from tests.support.deep_tree import nest
 from tests.support.waiting import wait_until_async
 

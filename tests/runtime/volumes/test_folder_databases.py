@@ -15,13 +15,13 @@ from consensus import commands as c
 from consensus.model.volume import Volume
 from runtime import labels
 from runtime.engine.base import ContainerState
-from runtime.volumes import folder_guard, folder_sync, folder_undo
-from runtime.volumes.folder_plan import ROOT
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeBusy, VolumeStorageFull
-from runtime.volumes.sync_base import write_base
+from runtime.volumes.sync import folder_guard, folder_sync, folder_undo
+from runtime.volumes.sync.folder_plan import ROOT
+from runtime.volumes.sync.sync_base import write_base
 from tests.runtime.volumes.hosts import World
-from tests.runtime.volumes.test_folder_sync import Pair, read, write
+from tests.runtime.volumes.sync.test_folder_sync import Pair, read, write
 
 
 @pytest.fixture(autouse=True)

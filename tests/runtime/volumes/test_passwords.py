@@ -12,7 +12,7 @@ from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.credentials.sealing import MemberKeys
 from runtime.engine.errors import InvalidSpec
-from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.mounting.provider import VolumeProvider
 from tests.consensus.making import CLUSTER
 
 KEYS = MemberKeys(lambda: [bytes(32)])

@@ -11,7 +11,7 @@ from consensus.log.features import LEVEL
 from consensus.model.mounts import VolumeMount
 from runtime import labels
 from runtime.engine.base import ContainerSpec
-from runtime.volumes.mounts import to_engine_mount
+from runtime.volumes.mounting.mounts import to_engine_mount
 from tests.runtime.volumes.hosts import World
 
 STEPS = ("provide", "create", "check", "start")

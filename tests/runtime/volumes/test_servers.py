@@ -21,7 +21,7 @@ from runtime.engine.errors import EngineError, InvalidSpec
 from runtime.user_urls import UserUrls
 from runtime.volumes.backups import s3_store
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.results import BackupStoreFailed
 from tests.api.conftest import Client, World
 from tests.support.certificates import self_signed

@@ -10,11 +10,11 @@ from consensus import commands as c
 from consensus.model.copy_record import DumpLoad
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.volume import Volume
-from consensus.queries.undo import MAX_UNDO_COPIES, find_undo
-from hivemind.orchestrator import undo_copies as expiry
-from runtime.volumes import undo_copies
+from consensus.queries.backups.undo import MAX_UNDO_COPIES, find_undo
+from hivemind.orchestrator.stacks import undo_copies as expiry
+from runtime.volumes.copying import undo_copies
 from tests.runtime.volumes.hosts import World, pieces_of
-from tests.runtime.volumes.test_folder_sync import read, write
+from tests.runtime.volumes.sync.test_folder_sync import read, write
 
 WEEK_S = 7 * 86400
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from runtime.adoption import node as adoptions
 from runtime.node import disks
-from runtime.volumes.tree_copy import TreeCopy
+from runtime.volumes.copying.tree_copy import TreeCopy
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.compose_projects import ComposeProject
 from tests.support.waiting import wait_until

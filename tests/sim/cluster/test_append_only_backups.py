@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from hivemind.cli.commands.backups.backup import backup
 from hivemind.recovery import state_backups
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.faulty_s3 import serve_faulty_s3
 from tests.support.waiting import wait_until

@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from consensus.model.image import ImageFound, digest_in, tag_for_digest
-from hivemind.node import image_parts
+from hivemind.node.components import images as image_parts
 from runtime.engine.base import HOLDER_IMAGE, ImageRef
 from runtime.engine.errors import EngineBusy, ImageNotFound
 from runtime.engine.registry_client import RegistryClient, RegistryError

@@ -10,7 +10,7 @@ import pytest
 import trio
 import yaml
 
-from consensus.queries.stack_backups import FIRST_DELAY_S
+from consensus.queries.backups.stack_backups import FIRST_DELAY_S
 from hivemind.backups.consistency import StackCapture
 from tests.support.leaders import leader, wait_all_voting
 from tests.support.waiting import wait_until

@@ -12,7 +12,7 @@ from consensus.apply import clone
 from consensus.replica import snapshot
 from consensus.replica.restoring import restore_image
 from consensus.store.tables import TABLES
-from hivemind.recovery import lacks
+from hivemind.recovery import missing_resources
 from runtime.backups.repository.restic import packs
 from tests.consensus.making import CLUSTER
 from tests.sim.cluster import test_clones
@@ -93,5 +93,5 @@ def test_a_restored_cluster_has_nothing_of_a_test_whenever_its_state_was_saved(s
         assert [(table, key) for table in TABLES for key in getattr(new, table) if "verify-" in str(key)] == []
         assert (set(new.apps), set(new.volumes)) == ({"shop/db", "shop/web"}, {"shop/rows"})
         assert not new.stack_backups["shop"].tests.namespace
-        for lost in (lacks.list_lost_with_nodes(state, ()), lacks.list_unreadable(state, ())):
+        for lost in (missing_resources.list_lost_with_nodes(state, ()), missing_resources.list_unreadable(state, ())):
             assert "verify-" not in str(list(lost))

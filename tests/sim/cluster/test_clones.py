@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from consensus.store.state import State
 from hivemind.backups.verify_driver import RestoreTestDriver
 from hivemind.backups.verify_run import RestoreTestRun
-from runtime.node.node_vitals import NodeVitals
+from runtime.node.resource_sample import NodeVitals
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.waiting import wait_until
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from hivemind.alerting.senders import Senders
-from hivemind.node import crashes
+from hivemind.node.monitors import crashes
 from tests.support.waiting import wait_until
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from api.deploy_engine import layer_data
 from runtime.engine.errors import EngineError
-from runtime.volumes import container_copy
+from runtime.volumes.layers import container_copy
 from tests.support.simulated.engine import SimulatedEngine
 from tests.support.waiting import wait_until
 

@@ -12,7 +12,7 @@ import yaml
 from msgspec.structs import replace
 
 from hivemind.alerting.senders import Senders
-from hivemind.node.parts import Components
+from hivemind.node.components.wiring import Components
 from hivemind.recovery import state_backups
 from hivemind.terminal.remarks import ExitCode
 from runtime.backups.clusters import incarnations

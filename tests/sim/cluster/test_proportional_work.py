@@ -21,7 +21,7 @@ from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.outcomes import Refusal
 from consensus.replica.watch import Watch
 from consensus.store import state as state_module
-from hivemind.node.parts import Components
+from hivemind.node.components.wiring import Components
 from runtime.proxy.driver import ProxyDriver
 from tests.support.row_visits import Visits, count_visits, find_growth, list_growth
 from tests.support.simulated.cluster import SimulatedCluster
@@ -133,23 +133,23 @@ CHANGES = (
     stay_idle,
 )
 
-MEASUREMENTS = ("runtime/history/sampler.py:UsageSampler.sample", "runtime/volumes/space.py:map_writers")
+MEASUREMENTS = ("runtime/usage_history/sampler.py:UsageSampler.sample", "runtime/volumes/space.py:map_writers")
 """These run on timers, for the containers of their own node."""
 EXCEPTIONS = {
     # HAProxy's configuration is one file, and certificates are planned together. Both happen in threads.
     add_domain: (
         "tests/sim/cluster/test_proportional_work.py:work",
-        "consensus/queries/certificates.py",
+        "consensus/queries/network/certificates.py",
         "hivemind/certificates/",
-        "runtime/supervision/containment.py:leave_out_failing",
+        "runtime/supervision/error_boundary.py:leave_out_failing",
     ),
     # Any app with several replicas may be spread better over changed nodes.
     label_node: (
-        "hivemind/orchestrator/balance_watch.py",
+        "hivemind/orchestrator/placing/balance_watch.py",
         "hivemind/orchestrator/scheduler/balance.py",
         "hivemind/orchestrator/plans.py:_size",
-        "consensus/queries/endpoints.py:is_reached_at_own_nodes",
-        "consensus/queries/isolation_needs.py:_is_selected",
+        "consensus/queries/network/endpoints.py:is_reached_at_own_nodes",
+        "consensus/queries/network/isolation_needs.py:_is_selected",
     ),
 }
 

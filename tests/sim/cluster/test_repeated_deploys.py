@@ -12,8 +12,8 @@ import trio
 import yaml
 
 from hivemind.dashboard import static_files
+from hivemind.progress.changes import CREDENTIAL, PUBLIC
 from hivemind.terminal.remarks import ExitCode
-from hivemind.watching.changes import CREDENTIAL, PUBLIC
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 

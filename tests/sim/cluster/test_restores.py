@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from api.restores.contents import collect_contents
 from consensus.model.alert import AlertKind
-from consensus.queries.restores import find_newest_restore, is_closed
-from hivemind.node.parts import Components
+from consensus.queries.backups.restores import find_newest_restore, is_closed
+from hivemind.node.components.wiring import Components
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic import reading, walk
 from runtime.backups.restore import fetch

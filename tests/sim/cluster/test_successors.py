@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from consensus.model.restore import RestoreStatus
-from consensus.queries.restores import find_newest_restore
+from consensus.queries.backups.restores import find_newest_restore
 from runtime.engine.errors import ImageNotFound
 from tests.sim.cluster.test_restores import SERVICE, open_shop, slow_down_fetches  # noqa: F401
 from tests.support.simulated.engine import SimulatedEngine

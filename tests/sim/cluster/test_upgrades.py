@@ -13,7 +13,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.operation import Activity, Step
-from consensus.queries.claims import Claim
+from consensus.queries.stacks.claims import Claim
 from hivemind.cli.commands.cluster import upgrade_by_ssh
 from hivemind.installation.services import Method, SwapState
 from hivemind.recovery import backup_file

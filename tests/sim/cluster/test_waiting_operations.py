@@ -14,9 +14,9 @@ import yaml
 from api.restores import swap
 from consensus.model.restore import RestoreStatus
 from consensus.model.stack_deploy import StackDeployStatus
-from consensus.queries.restores import find_newest_restore
-from consensus.queries.stack_deploys import find_newest_deploy
-from hivemind.orchestrator import waits
+from consensus.queries.backups.restores import find_newest_restore
+from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from hivemind.orchestrator.stacks import waits
 from hivemind.stack_drivers import restores
 from tests.sim.cluster.test_restores import SERVICE, open_shop, slow_down_fetches  # noqa: F401
 from tests.support.waiting import wait_until

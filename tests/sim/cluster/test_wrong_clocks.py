@@ -10,8 +10,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from consensus import clock
 from consensus.clock import SETTLED_S
+from consensus.queries.backups.stack_backups import has_backup
 from consensus.queries.future_times import find_future_s
-from consensus.queries.stack_backups import has_backup
 from hivemind.peer.identity import Identity
 from hivemind.peer.trust import Trust
 from hivemind.recovery import offline

@@ -21,14 +21,14 @@ from consensus.model.copy_record import CopyName
 from consensus.model.node import NodeStatus
 from consensus.model.task import NETWORK_HOLDER
 from consensus.model.volume_group import SYNC_INTERVAL_S, Mirror, StoragePoolReport
-from consensus.queries.copy_records import find_live_copy
-from hivemind.orchestrator.volumes.keeper import VolumeController
+from consensus.queries.volumes.copy_records import find_live_copy
+from hivemind.orchestrator.volumes.controller import VolumeController
 from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.network.overlay.attachment import NetworkNotReady
 from runtime.volumes.fence.grants import Grants
 from runtime.volumes.fence.interface import EnforcedFence, FenceError, Timer
-from runtime.volumes.fence.keeper import FenceController
+from runtime.volumes.fence.lease_renewer import FenceController
 from runtime.volumes.fence.promises import Promises
 from runtime.volumes.mirrors.handover import HandoverSteps
 from runtime.volumes.mirrors.images import PULL_IMAGES
@@ -36,8 +36,8 @@ from runtime.volumes.mirrors.in_sync import InSyncDeps
 from runtime.volumes.mirrors.sender import Delivery
 from runtime.volumes.mirrors.services import LEASE, PROMISE, VERIFY_REPLICAS, MirrorStatus
 from runtime.volumes.mirrors.tickets import TicketServer
+from runtime.volumes.mounting.uses import VolumeUses
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeUnreachable
-from runtime.volumes.uses import VolumeUses
 from tests.consensus.making import running
 from tests.sim.copies.network import WALL_START_S, LeaderProposer, Member, Signal
 

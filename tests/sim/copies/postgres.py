@@ -15,16 +15,16 @@ import trio
 
 from consensus import commands as c
 from consensus.model.database import DataFacts
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import find_stream
-from consensus.queries.volume_groups import find_group
-from consensus.replica.attempts import try_command
-from runtime.databases.confirmation import SyncReplication, SyncReplicationDeps, name_standby
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.databases import find_stream
+from consensus.queries.volumes.volume_groups import find_group
+from consensus.replica.background_proposals import try_command
 from runtime.databases.fallback import Fallback
 from runtime.databases.postmaster import ObservedServer
 from runtime.databases.server import Receiver, ReplicationProgress
 from runtime.databases.services import WHOLE
 from runtime.databases.session import SessionLost
+from runtime.databases.sync_replication import SyncReplication, SyncReplicationDeps, name_standby
 from runtime.volumes.results import VolumeUnreachable
 from tests.sim.copies.machine import Machine
 

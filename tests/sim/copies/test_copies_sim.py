@@ -28,9 +28,11 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
-from consensus.queries.copy_records import find_live_copy
-from consensus.queries.volume_groups import find_group, find_policy
-from hivemind.orchestrator import placement, replicas, rescheduling
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.volume_groups import find_group, find_policy
+from hivemind.orchestrator.apps import replicas
+from hivemind.orchestrator.nodes import rescheduling
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes import leases
 from runtime.volumes.fence.networks import Networks

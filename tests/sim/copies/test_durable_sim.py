@@ -24,7 +24,7 @@ from consensus.model.alert import AlertKind
 from consensus.model.app_spec import Port
 from consensus.model.http_route import HttpRoute
 from consensus.model.volume_settings import VolumeSettings
-from consensus.queries.volume_groups import find_policy
+from consensus.queries.volumes.volume_groups import find_policy
 from hivemind.orchestrator.volumes import failover
 from runtime.volumes.fence.promises import Promises
 from runtime.volumes.mirrors.barrier import Barrier, NotConfirmed

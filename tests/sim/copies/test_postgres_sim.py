@@ -18,11 +18,11 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.apply import draft, volume_writer
 from consensus.model.volume_settings import VolumeSettings
-from consensus.queries.databases import find_synchronous_node
-from consensus.queries.volume_groups import find_policy
+from consensus.queries.volumes.databases import find_synchronous_node
+from consensus.queries.volumes.volume_groups import find_policy
 from hivemind.orchestrator.volumes import failover
-from runtime.databases import confirmation, fallback
-from runtime.databases.confirmation import SyncReplication
+from runtime.databases import fallback, sync_replication
+from runtime.databases.sync_replication import SyncReplication
 from tests.sim.copies.postgres import DatabaseMachine, Settings
 from tests.sim.copies.test_copies_sim import LOSSES, VOLUMES, WRITE_EVERY_S, World, simulate
 
@@ -242,7 +242,7 @@ def test_thousands_of_histories(monkeypatch, history):
 
 
 def go_alone_before_the_record(monkeypatch):
-    monkeypatch.setattr(confirmation, "may_commit_without_record", lambda *_: True)
+    monkeypatch.setattr(sync_replication, "may_commit_without_record", lambda *_: True)
 
 
 def release_before_the_record(monkeypatch):
@@ -251,7 +251,7 @@ def release_before_the_record(monkeypatch):
 
 def trust_a_new_replica(monkeypatch):
     monkeypatch.setattr(draft, "ends_confirmation", lambda *_: False)
-    monkeypatch.setattr("runtime.volumes.fence.keeper.must_announce_start", lambda *_: False)
+    monkeypatch.setattr("runtime.volumes.fence.lease_renewer.must_announce_start", lambda *_: False)
 
 
 def confirm_without_a_round(monkeypatch):

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from api.deploy_engine import deploying
-from hivemind.orchestrator.new_versions import SETTLE_S
+from hivemind.orchestrator.apps.new_versions import SETTLE_S
 from tests.api.test_routes_helm import installed
 from tests.sim.deploys.world import STACK, service
 

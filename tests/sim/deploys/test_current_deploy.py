@@ -6,11 +6,11 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from api.restores.calls import make_author_call
 from api.restores.deploys import skip_migrations
+from api.restores.request_identity import make_author_call
 from api.restores.submission import begin_restore, make_restore
 from consensus.model.restore import Restore
-from consensus.queries.stack_state import find_current_deploy
+from consensus.queries.stacks.stack_state import find_current_deploy
 from tests.sim.deploys.test_restore_steps import SOURCE, Restores
 from tests.sim.deploys.world import AFTER_MIGRATION, STACK, open_world, service
 

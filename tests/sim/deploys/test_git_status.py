@@ -10,7 +10,7 @@ from consensus import commands as c
 from consensus.log.features import STACK_INTENT
 from consensus.model.alert import AlertKind
 from consensus.model.pipeline_run import DEPLOY, Commit
-from consensus.queries.owners import find_owner
+from consensus.queries.security.owners import find_owner
 from tests.api.conftest import Client
 from tests.api.git_stacks import URL, get_pipeline, list_runs
 from tests.sim.deploys.test_current_deploy import restore
@@ -20,7 +20,7 @@ from tests.sim.deploys.world import STACK, open_world, service
 
 @pytest.fixture(autouse=True)
 def _run_pipelines_anywhere(monkeypatch):
-    for module in ("consensus.apply.pipeline_run", "hivemind.orchestrator.pipelines"):
+    for module in ("consensus.apply.pipeline_run", "hivemind.orchestrator.scheduled.pipelines"):
         monkeypatch.setattr(f"{module}.docker_nodes", lambda state, namespace: list(state.nodes.values()))
 
 

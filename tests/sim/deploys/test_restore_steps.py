@@ -7,8 +7,8 @@ import trio
 from msgspec.structs import replace
 
 from api.http.errors import translate
-from api.restores.calls import make_author_call
 from api.restores.contents import collect_contents
+from api.restores.request_identity import make_author_call
 from api.restores.submission import submit_restore
 from consensus import commands
 from consensus.model.alert import AlertKind
@@ -17,13 +17,13 @@ from consensus.model.ownership import Person
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.model.user import Role
-from consensus.queries.authors import find_author_permissions
-from consensus.queries.image_updates import list_rolled_back
-from consensus.queries.restores import find_newest_restore
+from consensus.queries.apps.image_updates import list_rolled_back
+from consensus.queries.backups.restores import find_newest_restore
+from consensus.queries.security.authors import find_author_permissions
 from hivemind.cli.commands.stacks.deploys import _merge_runs
-from hivemind.orchestrator.restores import CLOSED_LIMIT_S
+from hivemind.orchestrator.stacks.restores import CLOSED_LIMIT_S
 from hivemind.stack_drivers.restores import RestoreDriver
-from runtime.proxy.plan import app_targets
+from runtime.proxy.route_targets import app_targets
 from tests.api.test_routes_helm import installed
 from tests.hivemind.certificates.making import made
 from tests.sim.deploys.world import STACK, open_world, route, service

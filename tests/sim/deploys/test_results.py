@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from hivemind.deploying.stack_deploy import StackDeploy
-from hivemind.watching.stack_progress import DeployUnsuccessful, require_success
+from hivemind.progress.stack_progress import DeployUnsuccessful, require_success
 from tests.sim.deploys.world import AFTER_MIGRATION, route, service
 
 V1 = {"api": service(1), "web": service(1, **route())}

@@ -27,10 +27,10 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from runtime.volumes import sync_base
-from runtime.volumes.mirrors import instants
+from runtime.volumes.mirrors import consistent_snapshots
 from runtime.volumes.pool import btrfs, damage, quotas, scrub, support
 from runtime.volumes.pool.btrfs import SubvolumeInfo
+from runtime.volumes.sync import sync_base
 
 
 class _Entry(Struct, frozen=True, array_like=True):
@@ -90,7 +90,7 @@ class SimulatedBtrfs:
         patch.setattr(quotas, "maintain", lambda root, may_disable: None)
         patch.setattr(support, "detect_support", lambda directory, docker_host: support.Support("path"))
         patch.setattr(support, "needs_file", lambda root: False)
-        patch.setattr(instants, "_snapshot_together", self._snapshot_together)
+        patch.setattr(consistent_snapshots, "_snapshot_together", self._snapshot_together)
         patch.setattr(sync_base, "_has_attributes", lambda directory: False)
 
     def close(self) -> None:

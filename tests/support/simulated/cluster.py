@@ -44,14 +44,14 @@ from hivemind.cli.commands.admin.daemon import daemon
 from hivemind.cli.main import cli
 from hivemind.config import ConfigError, load
 from hivemind.lifecycle.errors import StartupError
-from hivemind.node import engine as engine_choice
 from hivemind.node import heap, process
-from hivemind.node.lockfile import locked
+from hivemind.node.host import engine as engine_choice
+from hivemind.node.host.lockfile import locked
 from hivemind.node.restart import Restart
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.tls_stream import TlsStream
 from runtime.data_mounts import memory_folder
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from tests.support import waiting
 from tests.support.addresses import free_addresses
 from tests.support.cluster import PROGRAM, Cluster, Node, clean_environment

@@ -24,8 +24,8 @@ from trio.testing import MemoryReceiveStream, memory_stream_one_way_pair
 
 from consensus.model.pipeline_run import Commit
 from hivemind.deploying import builds
-from hivemind.from_checkout import main
-from hivemind.from_checkout.start import COMMAND
+from hivemind.git_deploy_worker import main
+from hivemind.git_deploy_worker.start import COMMAND
 from runtime.pipelines import checkout
 from runtime.pipelines.deploy_request import DeployRequest
 from tests.support.simulated.cluster import current_node

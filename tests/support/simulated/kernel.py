@@ -17,16 +17,17 @@ import trio
 
 from consensus import clock
 from hivemind.cluster import clock_watch
-from hivemind.node import cluster_parts, daemon, fence_parts
+from hivemind.node import daemon
+from hivemind.node.components import cluster, fences
 from hivemind.reboots import machine
 from runtime.engine.base import ContainerState, ContainerUsage
-from runtime.history import sampler
 from runtime.network import port_reporter
 from runtime.node import disks
+from runtime.usage_history import sampler
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.fence.interface import FenceError
-from runtime.volumes.mirrors import freezer, stamps
+from runtime.volumes.mirrors import freezer, lag_clock
 from tests.support.simulated.btrfs import SimulatedBtrfs
 from tests.support.simulated.engine import SimulatedEngine
 from tests.support.simulated.fence import SimulatedFence
@@ -67,9 +68,9 @@ def replace_kernel(stack: ExitStack, loop: LockstepLoop, get_engine: Callable[[]
     patch.setattr(
         freezer, "_find_freezer_file", lambda container: get_engine().locate_cgroup(container) / "cgroup.freeze"
     )
-    patch.setattr(fence_parts, "LinuxKernel", lambda: _FenceKernel(get_engine()))
-    patch.setattr(fence_parts, "_find_fencing_blocker", lambda core: "")
-    patch.setattr(fence_parts, "reset_connections", reset_connections)
+    patch.setattr(fences, "LinuxKernel", lambda: _FenceKernel(get_engine()))
+    patch.setattr(fences, "_find_fencing_blocker", lambda core: "")
+    patch.setattr(fences, "reset_connections", reset_connections)
     for name in ("fsync", "fdatasync", "sync"):
         patch.setattr(os, name, sync)
     replace_haproxy(patch)
@@ -89,10 +90,10 @@ def _replace_clocks(patch: pytest.MonkeyPatch, loop: LockstepLoop) -> None:
         return loop.elapsed_s() - host.booted_at_s
 
     patch.setattr(time, "clock_gettime", read_host_clock)
-    for module in (clock, cluster_parts, daemon):
+    for module in (clock, cluster, daemon):
         patch.setattr(module, "CLOCK", _HostClock())
     patch.setattr(clock_watch, "is_synchronised", lambda: True)
-    patch.setattr(stamps, "_read_boot_id", lambda: get_host().boot_id)
+    patch.setattr(lag_clock, "_read_boot_id", lambda: get_host().boot_id)
     patch.setattr(machine, "read_boot_id", lambda: get_host().boot_id)
 
 
@@ -117,7 +118,7 @@ def _fix_metrics(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(sampler, "read_host", lambda: ContainerUsage(cpu_s=0.0, memory_bytes=4 * _GIB))
     patch.setattr(port_reporter, "ports_listened_on", lambda *_: ())
     no_kills = SimpleNamespace(poll=lambda: None, close=lambda: None)
-    patch.setattr(cluster_parts, "OomKills", lambda look_back: no_kills)
+    patch.setattr(cluster, "OomKills", lambda look_back: no_kills)
 
 
 def _sort_directories(patch: pytest.MonkeyPatch) -> None:

@@ -42,7 +42,7 @@ _BRIEF_WORKERS = frozenset(
         "membership.store",
         "runtime.health.listener_check",
         "runtime.health.port_check",
-        "runtime.history.sampler",
+        "runtime.usage_history.sampler",
         "runtime.volumes.backups.directory_store",
     }
 )

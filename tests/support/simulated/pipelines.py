@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 import trio
 
-from hivemind.from_checkout.start import COMMAND
-from hivemind.node import pipeline_parts
+from hivemind.git_deploy_worker.start import COMMAND
+from hivemind.node.components import pipelines
 from runtime.pipelines.tools import Tools
 from tests.support.git_server import GitServer
 
@@ -40,9 +40,9 @@ def accept_runs(patch: pytest.MonkeyPatch) -> None:
     def make_tools(**fields: Any) -> Tools:
         return Tools(**{**fields, "workspaces": _NoWorkspaces()})
 
-    patch.setattr(pipeline_parts, "Tools", make_tools)
+    patch.setattr(pipelines, "Tools", make_tools)
     patch.setattr("runtime.pipelines.caches.CacheCleaner.run", keep_no_caches)
-    for module in ("consensus.apply.pipeline_run", "hivemind.orchestrator.pipelines"):
+    for module in ("consensus.apply.pipeline_run", "hivemind.orchestrator.scheduled.pipelines"):
         patch.setattr(f"{module}.docker_nodes", lambda state, namespace: list(state.nodes.values()))
 
 

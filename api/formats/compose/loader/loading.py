@@ -19,7 +19,7 @@ from api.formats.compose.loader.merging import drop_merge_markers, merge
 from api.formats.compose.loader.ports import count_ports
 from api.formats.compose.loader.references import fill_local_fields, has_reference
 from api.formats.compose.loader.volumes import resolve_path
-from api.formats.compose.unselected import list_written_paths
+from api.formats.compose.partial_deploys import list_written_paths
 from api.formats.text_files import decode_file
 from consensus.model.database_variables import omit_database_variables
 from consensus.model.expansion import Allowance, TooLarge

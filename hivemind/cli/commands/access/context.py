@@ -8,7 +8,7 @@ import click
 
 from hivemind.cli.connection import saved_contexts as contexts
 from hivemind.cli.connection.session import Session
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 
 _COLUMNS = {"NAME": "name", "CURRENT": "current", "SERVER": "server", "LOGGED IN": "logged_in", "PINNED": "pinned"}
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from hivemind.cli.connection import saved_contexts as contexts
 from hivemind.cli.connection.link import FINGERPRINT_VARIABLE, Link, find_pinned_link, make_login_link
-from hivemind.cli.connection.other_nodes import choose_node
+from hivemind.cli.connection.node_failover import choose_node
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import ask_code, ask_password, code_option, password_stdin_option, read_password
 from hivemind.client import ApiError, ServerUnreachable, UntrustedServer

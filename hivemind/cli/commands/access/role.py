@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.list_view import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.terminal.printing import show
 

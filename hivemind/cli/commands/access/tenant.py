@@ -8,7 +8,7 @@ import click
 
 from hivemind.cli.commands.volumes.losses import accept_yes, track_volumes
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.list_view import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show

@@ -27,7 +27,7 @@ def doctor(config: Path | None, data_dir: str | None, output: str) -> None:
     import msgspec
 
     from hivemind.config import ConfigError, load
-    from hivemind.machine.examination import examine
+    from hivemind.machine.doctor import examine
     from hivemind.machine.findings import Level
 
     try:

@@ -19,7 +19,7 @@ from hivemind.terminal.remarks import ExitCode
 
 if TYPE_CHECKING:
     from consensus.replica.failed_entry import FailedEntry
-    from hivemind.recovery.lacks import MissingResource
+    from hivemind.recovery.missing_resources import MissingResource
 
 _ENTRIES_SHOWN = 10
 _FILE = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))

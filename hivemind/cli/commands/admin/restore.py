@@ -145,7 +145,7 @@ def _restore_repository(
     from hivemind.lifecycle.errors import StartupError
     from hivemind.machine.cluster_restore import restore_cluster
     from hivemind.machine.service import ServiceError
-    from hivemind.node.lockfile import AlreadyRunning
+    from hivemind.node.host.lockfile import AlreadyRunning
     from hivemind.recovery import cluster_plan, portable_settings, unused_node
     from runtime.backups.repository.repository import Repository
     from runtime.volumes.backups.store import StoreError
@@ -217,8 +217,8 @@ def _show_stacks(plan: ClusterPlan) -> None:
 
 
 def _show_reverted_deploys(plan: ClusterPlan, stack: str, at_s: float) -> None:
-    from consensus.queries.git_stacks import find_stack_pipeline
-    from consensus.queries.stack_history import describe_reverted_deploys
+    from consensus.queries.stacks.git_stacks import find_stack_pipeline
+    from consensus.queries.stacks.stack_history import describe_reverted_deploys
 
     if reverted := describe_reverted_deploys(plan.image.state, stack, at_s):
         advice = "Deploy it again"

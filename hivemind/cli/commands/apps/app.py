@@ -13,9 +13,9 @@ from hivemind.cli.lazy_commands import LazyCommands
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs
 from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, add_request, run_for_each
 from hivemind.client.address import path_part
+from hivemind.progress.diagnosis import explain_containers
 from hivemind.terminal.printing import show
 from hivemind.terminal.readable import format_ports
-from hivemind.watching.diagnosis import explain_containers
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

@@ -12,7 +12,7 @@ import click
 
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.commands.apps import update as app_update
-from hivemind.cli.connection.own_namespace import confirm_replacing
+from hivemind.cli.connection.namespace_guard import confirm_replacing
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.specs.app_spec import make_deploy_body
@@ -53,8 +53,8 @@ def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float
         return
     answer = print_warnings(session.output, session.ask(lambda client: client.post("/deploy", body)))
     if not detach:
-        from hivemind.watching.app_progress import wait_for_replicas
-        from hivemind.watching.changes import warn_of_new_app
+        from hivemind.progress.app_progress import wait_for_replicas
+        from hivemind.progress.changes import warn_of_new_app
 
         wait_for_replicas(session, body["name"], timeout, is_deploy=True)
         warn_of_new_app(session, body["name"])

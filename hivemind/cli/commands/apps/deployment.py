@@ -14,7 +14,7 @@ from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.specs.app_spec import apply_options, get_mapping, merge
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.specs.strategy_options import add_strategy_options, make_strategy_body
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.cli.templates.verbs import add_request
 from hivemind.terminal.printing import print_warnings, show
 
@@ -77,7 +77,7 @@ def create(session: Session, file: Path | None, execute: bool, detach: bool, tim
     if execute:
         session.ask(lambda client: client.post(f"/deployments/{answer['id']}/execute"))
         if not detach:
-            from hivemind.watching.deployment_progress import wait_for_deployment
+            from hivemind.progress.deployment_progress import wait_for_deployment
 
             answer = {**answer, "message": wait_for_deployment(session, answer["id"], timeout)}
     show(session.output, answer)
@@ -107,7 +107,7 @@ add_request(deployment, "info", "GET", "/deployments/{deployment_id}", "Show a d
 def status(session: Session, deployment_id: str, wait: bool, timeout: float) -> None:
     """Show the progress of a deployment."""
     if wait:
-        from hivemind.watching.deployment_progress import wait_for_deployment
+        from hivemind.progress.deployment_progress import wait_for_deployment
 
         wait_for_deployment(session, deployment_id, timeout)
     show(session.output, session.ask(lambda client: client.get(f"/deployments/{deployment_id}/status")))
@@ -122,7 +122,7 @@ def execute(session: Session, deployment_id: str, detach: bool, timeout: float) 
     """Start a deployment."""
     answer = session.ask(lambda client: client.post(f"/deployments/{deployment_id}/execute"))
     if not detach:
-        from hivemind.watching.deployment_progress import wait_for_deployment
+        from hivemind.progress.deployment_progress import wait_for_deployment
 
         answer = {**answer, "message": wait_for_deployment(session, deployment_id, timeout)}
     show(session.output, answer)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.own_namespace import change_in_namespace
+from hivemind.cli.connection.namespace_guard import change_in_namespace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body, unquote_numbers
@@ -24,9 +24,9 @@ from hivemind.cli.templates.logs import log_options, print_logs
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
+from hivemind.progress.run_progress import get_newest_run, wait_for_run
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import print_remark
-from hivemind.watching.run_progress import get_newest_run, wait_for_run
 
 if TYPE_CHECKING:
     pass

@@ -15,7 +15,7 @@ from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.specs.app_spec import get_mapping, merge, pick_given
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.specs.strategy_options import STRATEGY_TYPES
-from hivemind.cli.templates.rows import list_options
+from hivemind.cli.templates.list_view import list_options
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
@@ -337,7 +337,7 @@ def print_log(
 
     `stops_at` returns whether to stop before a line.
     """
-    from hivemind.watching.polling import poll_until
+    from hivemind.progress.polling import poll_until
 
     async def work(client: Client) -> str:
         offset, attempt, waits_for, reason = 0, 0, "", ""

@@ -64,7 +64,7 @@ def _resize(
         typed: the argument that the user typed for an app, if it was not just the name.
         message: replaces the API's message in table output.
     """
-    from hivemind.cli.connection.own_namespace import change_in_namespace
+    from hivemind.cli.connection.namespace_guard import change_in_namespace
 
     changed: list[str] = []
 
@@ -76,7 +76,7 @@ def _resize(
 
     def wait() -> None:
         from hivemind.client import ApiError
-        from hivemind.watching.app_progress import wait_for_replicas
+        from hivemind.progress.app_progress import wait_for_replicas
 
         for name in changed:
             try:
@@ -186,7 +186,7 @@ async def _fetch_replicas_before_stop(client: AsyncRequests, name: str) -> int:
 def restart(session: Session, name: Sequence[str], every: bool) -> None:
     """Replace the replicas of apps one by one."""
 
-    from hivemind.cli.connection.own_namespace import change_in_namespace
+    from hivemind.cli.connection.namespace_guard import change_in_namespace
 
     async def work(client: AsyncRequests, name: str) -> Any:
         path = f"/apps/{path_part(name)}"

@@ -85,7 +85,7 @@ def _treat_signals_as_interrupt() -> None:
 
 async def _wait_for_start(client: Client, name: str) -> str:
     """Wait until the app's container is running or has exited, and return its ID. Prints the reasons for waiting."""
-    from hivemind.watching.polling import poll_on_events
+    from hivemind.progress.polling import poll_on_events
 
     container: dict[str, Any] = {}
     said = ""
@@ -115,7 +115,7 @@ def _follow(session: Session, container: str) -> int:
         return ExitCode.INTERRUPTED
 
     async def ended(client: Client) -> dict[str, Any]:
-        from hivemind.watching.polling import poll_until
+        from hivemind.progress.polling import poll_until
 
         state: dict[str, Any] = {}
 

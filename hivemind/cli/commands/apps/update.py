@@ -129,8 +129,8 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
     answer = print_warnings(session.output, send_with_flag(put, "pull") if pulls else put())
     outcome = "being updated"
     if not detach:
-        from hivemind.watching.deployment_progress import wait_for_deployment
-        from hivemind.watching.replication import wait_for_replication
+        from hivemind.progress.deployment_progress import wait_for_deployment
+        from hivemind.progress.replication import wait_for_replication
 
         message = wait_for_deployment(session, answer["deployment_id"], timeout_s)
         if body.get("database") and not before[0]["spec"].get("database"):
@@ -266,12 +266,12 @@ def roll_back_app(session: Session, name: str, to: int | None, *, detach: bool, 
 
     answer = print_warnings(session.output, session.ask(work))
     if not detach and (started := answer.get("deployment_id")):
-        from hivemind.watching.deployment_progress import wait_for_deployment
+        from hivemind.progress.deployment_progress import wait_for_deployment
 
         answer = {**answer, "message": wait_for_deployment(session, started, timeout_s)}
     elif not detach:
-        from hivemind.watching.app_progress import wait_for_replicas
-        from hivemind.watching.rollout_progress import wait_for_rollback
+        from hivemind.progress.app_progress import wait_for_replicas
+        from hivemind.progress.rollout_progress import wait_for_rollback
 
         wait_for_rollback(session, answer["id"], timeout_s)
         wait_for_replicas(session, name, timeout_s)

@@ -103,8 +103,8 @@ def verify(session: Session, stacks: Sequence[str], point: str | None, detach: b
 
 
 async def _wait(client: Client, stacks: Sequence[str]) -> list[dict[str, Any]]:
+    from hivemind.progress.polling import poll_until
     from hivemind.terminal.progress import show_bar
-    from hivemind.watching.polling import poll_until
 
     results: list[dict[str, Any]] = []
 

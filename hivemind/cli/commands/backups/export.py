@@ -61,7 +61,7 @@ def export(
     from consensus.model.recovery_point import find_time_limit
     from hivemind.cli.commands.admin.files import exit_on_file_errors
     from hivemind.interruptible import run_interruptible
-    from hivemind.recovery.export import finding
+    from hivemind.recovery.export import point_selection
     from hivemind.recovery.export.location import Passphrase
     from hivemind.recovery.export.point import ExportError
     from runtime.backups.repository.errors import SALVAGED
@@ -76,9 +76,9 @@ def export(
 
     async def work(passphrase: Passphrase) -> bool:
         if isinstance(source, Path):
-            points, problems = [await finding.find_in_file(source, passphrase)], list[str]()
+            points, problems = [await point_selection.find_in_file(source, passphrase)], list[str]()
         else:
-            points, problems = await finding.find_points(source, passphrase, name)
+            points, problems = await point_selection.find_points(source, passphrase, name)
         if not points:
             raise ExportError(problems[0] if problems else f"{location} has no backups{f' of {name}' if name else ''}")
         for problem in problems:
@@ -87,9 +87,9 @@ def export(
             # The list has each stack's default recovery point first.
             for newest in {each.summary.name: each for each in reversed(points)}.values():
                 await _warn_of_absent(newest, math.inf)
-            is_good = await _show_points(finding.select_points(points, point), output, verify=verify)
+            is_good = await _show_points(point_selection.select_points(points, point), output, verify=verify)
             return is_good and not (verify and problems)
-        chosen = finding.choose_point(points, point)
+        chosen = point_selection.choose_point(points, point)
         if (limit_s := find_time_limit(point)) is not None:
             if chosen.describe_alternatives and (alternatives := chosen.describe_alternatives()):
                 warn(alternatives)

@@ -36,7 +36,7 @@ def _show_sized(session: Session, rows: Sequence[Mapping[str, Any]], columns: di
 @pass_session
 def run(session: Session, stack: Sequence[str], detach: bool) -> None:
     """Back up stacks now (default: all), and wait. Exits 1 if a backup fails."""
-    from hivemind.watching.backup_progress import wait_for_backups
+    from hivemind.progress.backup_progress import wait_for_backups
 
     names = list(stack) or ([session.namespace] if session.namespace else [])
     requested = session.ask(lambda client: client.post("/backups/run", {"stacks": names}))

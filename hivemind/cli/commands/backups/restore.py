@@ -140,7 +140,7 @@ async def wait_for_restore(client: Client, started: Mapping[str, Any]) -> dict[s
 
     Raises click.ClickException unless it succeeds.
     """
-    from hivemind.watching.restore_progress import watch_restore
+    from hivemind.progress.restore_progress import watch_restore
 
     row = await watch_restore(client, started)
     _print_warnings(row)
@@ -185,7 +185,7 @@ def follow(session: Session, started: Mapping[str, Any], *, detach: bool, summar
     with explain_interrupt(f"The restore continues. {hint}"):
         row = session.run(lambda client: wait_for_restore(client, started))
     # Imported lazily, because it is slow to import.
-    from hivemind.watching.replication import wait_for_replication
+    from hivemind.progress.replication import wait_for_replication
 
     wait_for_replication(session.in_namespace(stack), [each["name"] for each in row["volumes"]])
     lines = [summary or f"Restored {_describe_target(row)} to {describe_source(row)}."]

@@ -9,7 +9,7 @@ import click
 
 from hivemind.cli.commands.volumes.losses import accept_yes
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request, run_for_each
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows

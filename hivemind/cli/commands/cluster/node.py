@@ -12,7 +12,7 @@ from hivemind.cli.commands.cluster.node_add import add
 from hivemind.cli.commands.cluster.node_reboot import reboot
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.list_view import Row
 from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, add_request, run_for_each
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
@@ -225,7 +225,7 @@ def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool)
 @pass_session
 def survival(session: Session, node_id: str) -> None:
     """Show what stops if NODE fails, and how to prevent it."""
-    from hivemind.terminal.survival import print_failure_impact
+    from hivemind.terminal.failure_impact import print_failure_impact
 
     answer = session.ask(lambda client: client.get(f"/nodes/{path_part(node_id)}/survival"))
     print_failure_impact(session.output, answer, is_qualified=True)

@@ -64,7 +64,7 @@ def add(session: Session, destination: str, port: int | None, identity: str | No
 
 async def _wait_for_join(client: Client, token_id: str) -> str:
     """Wait for a node to join with the token, and return its name."""
-    from hivemind.watching.polling import poll_until
+    from hivemind.progress.polling import poll_until
 
     nodes: list[str] = []
 

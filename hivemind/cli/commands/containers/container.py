@@ -7,18 +7,18 @@ from typing import Any
 
 import click
 
-from hivemind.cli.connection.completed_names import make_completer
+from hivemind.cli.connection.name_completion import make_completer
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.lazy_commands import LazyCommands
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.cli.templates.logs import LogSource, container_option, log_options, print_all_logs
-from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
+from hivemind.progress.diagnosis import list_notes
 from hivemind.terminal.printing import show
 from hivemind.terminal.readable import format_ports
-from hivemind.watching.diagnosis import list_notes
 
 _COLUMNS = {
     "ID": "id",

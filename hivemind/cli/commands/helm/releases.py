@@ -18,8 +18,8 @@ from hivemind.cli.commands.helm.flags import GoFlagsCommand, HelmCommands, add_h
 from hivemind.cli.commands.helm.sources import add_source_options, add_values_options, collect_values
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.cli.templates.logs import print_logs
-from hivemind.cli.templates.rows import Row, list_options
 from hivemind.deploying.charts import (
     describe_decrypted,
     fetch_release,
@@ -30,11 +30,11 @@ from hivemind.deploying.charts import (
 )
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.sops import Keyring
+from hivemind.progress.changes import show_changes, wait_for_changes
+from hivemind.progress.events import print_event
+from hivemind.progress.release_progress import follow
 from hivemind.terminal.printing import format_yaml, show
 from hivemind.terminal.remarks import ExitCode
-from hivemind.watching.changes import show_changes, wait_for_changes
-from hivemind.watching.events import print_event
-from hivemind.watching.release_progress import follow
 
 if TYPE_CHECKING:
     pass
@@ -515,7 +515,7 @@ def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -
 
 
 def _undo(session: Session, answer: dict[str, Any]) -> None:
-    from hivemind.watching.deployment_progress import undo_deployment
+    from hivemind.progress.deployment_progress import undo_deployment
 
     for change in answer["objects"]:
         if change.get("deployment_id"):

@@ -69,7 +69,7 @@ def build(
     """Build an image from the Dockerfile in PATH on a node. All nodes can then run it."""
     from hivemind.deploying.build_context import read_context
     from hivemind.deploying.image_build import run_build
-    from hivemind.watching.events import print_event
+    from hivemind.progress.events import print_event
 
     given = None if dockerfile is None else str(dockerfile.absolute())
     wanted = {"args": args, "labels": {name: value or "" for name, value in labels.items()}, **options}

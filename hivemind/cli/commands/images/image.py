@@ -11,7 +11,7 @@ from hivemind.cli.commands.images.build import build
 from hivemind.cli.commands.images.push import push
 from hivemind.cli.commands.images.scan import scan
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show

@@ -10,7 +10,7 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import password_stdin_option, read_password
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show

@@ -12,14 +12,14 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import name_from
 from consensus.model.quantity import duration_s
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.cli.templates.verbs import add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
+from hivemind.progress.diagnosis import describe_alert
+from hivemind.progress.root_cause import describe_alert_group, group_alerts
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import ExitCode
-from hivemind.watching.diagnosis import describe_alert
-from hivemind.watching.root_cause import describe_alert_group, group_alerts
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.listing import fetch_labelled_apps
+from hivemind.cli.connection.app_selector import fetch_labelled_apps
 from hivemind.cli.connection.session import Session, details_options
 from hivemind.cli.output.replication import format_volume
+from hivemind.cli.templates.list_view import ListView, Row, list_options
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs
-from hivemind.cli.templates.rows import ListView, Row, list_options
 from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each
 from hivemind.client.address import path_part
 from hivemind.terminal.readable import format_size
@@ -89,7 +89,7 @@ async def _find_log(client: AsyncRequests, name: str, *, previous: bool) -> LogS
             raise
         kind = "container" if is_id else "app"
     if kind == "job":
-        from hivemind.watching.run_progress import get_newest_run
+        from hivemind.progress.run_progress import get_newest_run
 
         return LogSource(("jobs", name, "runs", get_newest_run(found)))
     return LogSource((f"{kind}s", name), name if kind == "container" else "")

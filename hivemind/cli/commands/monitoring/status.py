@@ -12,8 +12,8 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.backups.status import print_backup_summary
+from hivemind.cli.connection.app_selector import fetch_labelled_apps
 from hivemind.cli.connection.link import are_local
-from hivemind.cli.connection.listing import fetch_labelled_apps
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.installed_version import read_installed_version
@@ -82,8 +82,8 @@ def _fetch_alerts(session: Session) -> list[dict[str, Any]]:
 
 
 def _print_alerts(alerts: list[dict[str, Any]]) -> None:
-    from hivemind.watching.diagnosis import describe_alert
-    from hivemind.watching.root_cause import describe_alert_group, group_alerts
+    from hivemind.progress.diagnosis import describe_alert
+    from hivemind.progress.root_cause import describe_alert_group, group_alerts
 
     alerts = sorted(alerts, key=lambda alert: (alert["severity"] != "critical", alert["kind"] not in _ROOT_CAUSES))
     groups = group_alerts(alerts)
@@ -123,12 +123,12 @@ def wait(
     if selector is not None:
         app = fetch_labelled_apps(session, selector)
     if condition == "complete" and app:
-        from hivemind.watching.run_progress import wait_for_newest
+        from hivemind.progress.run_progress import wait_for_newest
 
         for name in app:
             wait_for_newest(session, name, 300.0 if timeout is None else timeout)
     elif app:
-        from hivemind.watching.app_progress import wait_for_replicas
+        from hivemind.progress.app_progress import wait_for_replicas
 
         for name in [_resolve_app(session, each) for each in app]:
             wait_for_replicas(session, name, 300.0 if timeout is None else timeout)
@@ -154,7 +154,7 @@ def _resolve_app(session: Session, name: str) -> str:
 
 def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
     from hivemind.client import Client
-    from hivemind.watching.polling import poll_until
+    from hivemind.progress.polling import poll_until
 
     async def ask_health(client: Client) -> Response:
         try:

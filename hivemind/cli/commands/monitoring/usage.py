@@ -9,8 +9,8 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.cli.templates.logs import parse_time_option
-from hivemind.cli.templates.rows import Row, list_options
 from hivemind.terminal.readable import format_size
 from hivemind.terminal.remarks import print_remark
 

@@ -7,13 +7,13 @@ import click
 from hivemind.cli.commands.cluster.cloud import parse_pairs
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.list_view import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client import Client
 from hivemind.client.address import path_part
+from hivemind.progress.polling import poll_until
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import explain_interrupt
-from hivemind.watching.polling import poll_until
 
 _COLUMNS = {
     "ADDRESS": "address",

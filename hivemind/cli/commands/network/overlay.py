@@ -6,7 +6,7 @@ import click
 
 from consensus.model.network import Encryption
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.cli.templates.verbs import add_request
 from hivemind.terminal.printing import show
 

@@ -11,7 +11,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.specs.short_forms import split_port_mode
-from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.list_view import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show

@@ -12,7 +12,7 @@ from hivemind.cli.commands.volumes.losses import accept_yes
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.deploying.manifests import limit_files, read_documents
-from hivemind.watching.changes import show_changes, wait_for_changes
+from hivemind.progress.changes import show_changes, wait_for_changes
 
 _FILES = click.option(
     "--file",

@@ -19,15 +19,15 @@ from hivemind.cli.commands.stacks.deploys import (
 from hivemind.cli.commands.volumes.backup_schedule import add_target_options, apply_target_flags
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
 from hivemind.cli.connection.session import Session, details_options, pass_session
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.cli.templates.verbs import add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.older_nodes import send_with_flag
 from hivemind.deploying.submission import DeployMode, Send, submit
+from hivemind.progress.changes import show_changes
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import print_remark, warn, warn_only_once
 from hivemind.terminal.table import escape_controls
-from hivemind.watching.changes import show_changes
 
 _REQUEST_TIMEOUT_S = 660.0
 """The request timeout. Any request may first have to fetch a repository, for which nodes allow git ten minutes."""
@@ -161,8 +161,8 @@ def upgrade(
 
 
 def _read_folder(path: Path, *, with_logos: bool = False) -> dict[str, str]:
-    from api.formats.catalog.folders import read_templates
-    from api.formats.catalog.logo_files import embed_logos
+    from api.stacks.catalog.folders import read_templates
+    from api.stacks.catalog.logo_files import embed_logos
 
     try:
         files = read_templates(path)

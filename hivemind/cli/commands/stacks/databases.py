@@ -132,7 +132,7 @@ def password(session: Session, name: str, file: Path | None, stack: str | None, 
     The server restarts with it, and then its clients. The cluster completes that even if you interrupt the command.
     """
     from hivemind.cli.inputs.data_source import encode_field, read_secret
-    from hivemind.watching.database_passwords import wait_for_password
+    from hivemind.progress.database_passwords import wait_for_password
 
     name, stack = name.lower(), choose_stack(session, stack)
     session = session.in_namespace(stack)

@@ -17,16 +17,16 @@ from hivemind.cli.commands.stacks import git
 from hivemind.cli.commands.volumes.losses import add_yes_option
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.client.address import path_part
 from hivemind.client.errors import ServerUnreachable
 from hivemind.deploying.compose_files import resolve_stack
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.stack_deploy import make_deploys_path
 from hivemind.deploying.submission import DeployMode, Response, Submission
+from hivemind.progress.changes import show_changes
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import print_remark, warn
-from hivemind.watching.changes import show_changes
 
 _SHORT_HASH = 10
 _MAX_LISTED_CHANGES = 4
@@ -109,8 +109,8 @@ def finish_deploy(session: Session, submission: Submission, mode: DeployMode) ->
             print_remark(f"Submitted deploy {submission.number}. `{command}` waits for its result.")
         return submission.merge_deferred() if session.output == "table" else submission.response
     # Imported lazily: these are slow to import, and most stack commands do not wait.
-    from hivemind.watching.replication import list_changed_volumes, wait_for_replication
-    from hivemind.watching.stack_progress import exit_on_failure, wait_for_submission
+    from hivemind.progress.replication import list_changed_volumes, wait_for_replication
+    from hivemind.progress.stack_progress import exit_on_failure, wait_for_submission
 
     with exit_on_failure():
         deploy = wait_for_submission(session, submission, math.inf if mode.timeout_s is None else mode.timeout_s)
@@ -181,7 +181,7 @@ def wait(session: Session, name: str | None, number: int | None, timeout: float)
 
     NAME defaults to the current compose project.
     """
-    from hivemind.watching.stack_progress import exit_on_failure, follow_deploy, print_urls, require_success
+    from hivemind.progress.stack_progress import exit_on_failure, follow_deploy, print_urls, require_success
 
     name = resolve_stack(name or ".")
     own, number = session.in_namespace(name), number or _find_newest(session, name)
@@ -204,7 +204,7 @@ def cancel(session: Session, name: str | None, number: int | None, detach: bool,
     A first deploy, or one with --detach but without --atomic, is not rolled back. NAME defaults to the current compose
     project.
     """
-    from hivemind.watching.stack_progress import exit_on_failure, follow_deploy, require_success
+    from hivemind.progress.stack_progress import exit_on_failure, follow_deploy, require_success
 
     name = resolve_stack(name or ".")
     own, number = session.in_namespace(name), number or _find_newest(session, name)

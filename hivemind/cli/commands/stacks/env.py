@@ -12,7 +12,7 @@ from hivemind.cli.commands.stacks.deploys import make_timeout_option
 from hivemind.cli.commands.stacks.settings import STACK_OPTION, change_settings, choose_stack, fetch_settings
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.terminal.remarks import warn
 
 _COLUMNS = {"NAME": "name", "SERVICE": "service", "VALUE": "value", "SOURCE": "source", "NOTE": "note"}
@@ -92,7 +92,7 @@ def _change(
 def _warn_of_likely_secrets(session: Session, stack: str, service: str | None, variables: Mapping[str, Any]) -> None:
     """Warn of values that look like secrets and will be stored as plain text, unless a flag has chosen that."""
     from hivemind.client import ApiError
-    from hivemind.watching.changes import looks_secret
+    from hivemind.progress.changes import looks_secret
 
     names = [
         name

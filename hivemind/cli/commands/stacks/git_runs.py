@@ -13,8 +13,8 @@ from hivemind.cli.connection.session import Session
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.deploying.stack_deploy import FailureCause, make_deploys_path
+from hivemind.progress.root_cause import print_next_step
 from hivemind.terminal.remarks import ExitCode
-from hivemind.watching.root_cause import print_next_step
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -59,8 +59,8 @@ def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
 
 def _watch_deploy(session: Session, stack: str, number: int, run_path: str) -> None:
     """Show the progress of the run's deploy, and wait for the run, which may still have to run a chart's hooks."""
-    from hivemind.watching.polling import poll_until
-    from hivemind.watching.stack_progress import DeployUnsuccessful, follow_deploy, print_urls, require_success
+    from hivemind.progress.polling import poll_until
+    from hivemind.progress.stack_progress import DeployUnsuccessful, follow_deploy, print_urls, require_success
 
     run: dict[str, Any] = {}
 

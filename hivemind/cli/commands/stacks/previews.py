@@ -12,7 +12,7 @@ from hivemind.cli.commands.volumes.losses import accept_yes
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.specs.app_spec import get_mapping, pick_given
 from hivemind.cli.specs.short_forms import parse_pair
-from hivemind.cli.templates.rows import list_options
+from hivemind.cli.templates.list_view import list_options
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show

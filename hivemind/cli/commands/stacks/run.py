@@ -71,8 +71,8 @@ def compose_run(
     from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
     from hivemind.deploying.one_off import prepare_one_off
     from hivemind.deploying.project_files import read_project
-    from hivemind.watching.changes import wait_for_app_change
-    from hivemind.watching.events import print_event
+    from hivemind.progress.changes import wait_for_app_change
+    from hivemind.progress.events import print_event
 
     flags, name = RunFlags(**options), session.namespace if session.namespace_by_flag else None
     flags.make_app({})  # Validate the flags before anything is built or started.

@@ -64,7 +64,7 @@ def change_settings(session: Session, stack: str, changes: Mapping[str, Any], *,
 
 def _wait_for_open_deploy(session: Session, stack: str, timeout_s: float) -> bool:
     """Wait for the stack's deploy in progress, if any. Return whether there was one."""
-    from hivemind.watching.stack_progress import exit_on_failure, follow_deploy
+    from hivemind.progress.stack_progress import exit_on_failure, follow_deploy
 
     try:
         deploy = session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}")).get("last_deploy")

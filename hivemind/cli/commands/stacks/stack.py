@@ -21,8 +21,8 @@ from hivemind.cli.connection.session import Session, details_options, pass_sessi
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.output.replication import describe_durability
+from hivemind.cli.templates.list_view import list_options
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs, print_logs
-from hivemind.cli.templates.rows import list_options
 from hivemind.cli.templates.verbs import run_for_each
 from hivemind.cli.waits.waiting_operations import fetch_waits
 from hivemind.client.address import path_part
@@ -36,13 +36,13 @@ from hivemind.deploying.project import deploy_project, plan_project
 from hivemind.deploying.project_files import ApplicationOptions, read_project
 from hivemind.deploying.stack_deploy import FailureCause
 from hivemind.deploying.submission import DeployMode
+from hivemind.progress.changes import show_changes, wait_for_app_change
+from hivemind.progress.events import print_event
+from hivemind.progress.root_cause import describe_summary, has_root_cause, print_evidence, print_next_step
+from hivemind.terminal.failure_impact import print_failure_impact
 from hivemind.terminal.printing import format_status, show
 from hivemind.terminal.remarks import print_remark, warn
-from hivemind.terminal.survival import print_failure_impact
 from hivemind.terminal.terminal_text import escape_controls
-from hivemind.watching.changes import show_changes, wait_for_app_change
-from hivemind.watching.events import print_event
-from hivemind.watching.root_cause import describe_summary, has_root_cause, print_evidence, print_next_step
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
@@ -107,7 +107,7 @@ def _list_differences(row: dict[str, Any], cause: FailureCause | None) -> Iterat
 
 def _explain_other_failure(session: Session, stack: str, row: dict[str, Any], cause: FailureCause | None) -> None:
     """Print the reason and the last lines of one container of the first failed service that `cause` does not cover."""
-    from hivemind.watching.diagnosis import explain_containers
+    from hivemind.progress.diagnosis import explain_containers
 
     covered = () if cause is None else (cause.service, *cause.also_failed)
     failed = [each["name"] for each in row["services"] if each["status"] == "failed" and each["name"] not in covered]

@@ -11,7 +11,7 @@ import click
 from hivemind.cli.commands.backups.options import S3_SECRET_OPTION, S3_SERVICE_OPTIONS
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_data_loss, may_ask
 from hivemind.cli.commands.volumes.requests import copy_data
-from hivemind.cli.connection.own_namespace import change_in_namespace
+from hivemind.cli.connection.namespace_guard import change_in_namespace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_options import secret_file_option
@@ -227,7 +227,7 @@ async def _start_backup(client: AsyncRequests, path: str) -> Any:
     The initial backup starts automatically, and the conflict with it must not fail a user's script.
     """
     from hivemind.client import ApiError
-    from hivemind.watching.polling import poll_until
+    from hivemind.progress.polling import poll_until
 
     async def is_past_first() -> bool:
         schedule = await client.get(path)
@@ -265,7 +265,7 @@ async def _wait_for_result(client: AsyncRequests, path: str, field: str, number:
 
     Raises ClickException if the run failed.
     """
-    from hivemind.watching.polling import poll_until
+    from hivemind.progress.polling import poll_until
 
     result: dict[str, Any] = {}
 

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.own_namespace import change_in_namespace
+from hivemind.cli.connection.namespace_guard import change_in_namespace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.output.replication import describe_failover, format_copy
-from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.list_view import Row
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_remark, warn
@@ -60,7 +60,7 @@ def update(session: Session, name: str, detach: bool, **options: Any) -> None:
     answer, namespace = session.ask(lambda client: change_in_namespace(client, path, lambda: change(client)))
     answer = print_warnings(session.output, answer)
     if not detach and (body.get("pooled") or body.get("copies", 1) > 1):
-        from hivemind.watching.replication import wait_for_replication
+        from hivemind.progress.replication import wait_for_replication
 
         wait_for_replication(session if namespace is None else session.in_namespace(namespace), [name])
     show(session.output, answer)
@@ -123,7 +123,7 @@ async def _wait_for_promotion(client: Client, path: str, former: str, timeout_s:
 
     Returns None after `timeout_s`.
     """
-    from hivemind.watching.polling import poll_until
+    from hivemind.progress.polling import poll_until
 
     result: Row | None = None
 

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from hivemind.cli.commands.stacks.databases import add, fetch_login, password, rm, show_login
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, confirm_data_loss, may_ask
 from hivemind.cli.commands.volumes.requests import copy_data
-from hivemind.cli.connection.own_namespace import change_in_namespace
+from hivemind.cli.connection.namespace_guard import change_in_namespace
 from hivemind.cli.connection.session import Session, details_options, pass_session
-from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.list_view import Row
 from hivemind.cli.templates.verbs import add_list
 from hivemind.cli.waits.waiting_operations import run_reporting_waits
 from hivemind.client import ApiError
@@ -163,14 +163,14 @@ def _fetch_app(session: Session, name: str) -> Row:
 
 
 def _wait_for_server(session: Session, name: str) -> None:
-    from hivemind.watching.app_progress import wait_for_replicas
+    from hivemind.progress.app_progress import wait_for_replicas
 
     wait_for_replicas(session, name, _START_S)
 
 
 async def _wait_for_first_start(client: Client, name: str) -> None:
     """Wait until the database server has reported its volume. A deploy returns before `initdb` finishes."""
-    from hivemind.watching.polling import poll_until
+    from hivemind.progress.polling import poll_until
 
     async def look() -> bool:
         return (await client.get(f"/databases/{path_part(name)}"))["volume"] is not None
@@ -357,7 +357,7 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
 
     Raises click.ClickException if another upgrade has replaced it.
     """
-    from hivemind.watching.polling import poll_until
+    from hivemind.progress.polling import poll_until
 
     seen: Row = {}
 

@@ -18,9 +18,9 @@ from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.client.errors import ClientError
 from hivemind.terminal.remarks import warn
-from runtime.volumes.archive import ArchiveError, check_archive
+from runtime.volumes.archives.archive import ArchiveError, check_archive
+from runtime.volumes.archives.sealing import CHUNK_BYTES, MAGIC, KeyUnavailable, SealBroken, Sealer, decrypt_chunks
 from runtime.volumes.results import FAILURE_MARK
-from runtime.volumes.sealing import CHUNK_BYTES, MAGIC, KeyUnavailable, SealBroken, Sealer, decrypt_chunks
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 _TAIL_BYTES = 16 * 1024

@@ -11,7 +11,7 @@ import click
 from hivemind.cli.commands.volumes.losses import accept_yes
 from hivemind.cli.commands.volumes.requests import add_backup_options, copy_data
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.cli.waits.waiting_operations import run_reporting_waits
 from hivemind.client.address import path_part

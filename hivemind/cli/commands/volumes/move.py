@@ -8,7 +8,7 @@ import click
 
 from hivemind.cli.commands.volumes.requests import copy_data
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.list_view import Row
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError, ClientError
 from hivemind.terminal.printing import print_warnings, show
@@ -75,7 +75,7 @@ async def _show_progress(client: Client, path: str) -> None:
     """Print each step of the volume's move."""
     import trio
 
-    from hivemind.watching.polling import poll_until
+    from hivemind.progress.polling import poll_until
 
     shown = ""
 

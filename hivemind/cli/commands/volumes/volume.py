@@ -18,12 +18,12 @@ from hivemind.cli.commands.volumes.kept_copies import kept
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, confirm_data_loss, may_ask
 from hivemind.cli.commands.volumes.move import move
 from hivemind.cli.commands.volumes.requests import add_backup_options, copy_data
-from hivemind.cli.connection.own_namespace import change_in_namespace
+from hivemind.cli.connection.namespace_guard import change_in_namespace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.cli.output.replication import add_copy_cells, format_volume, list_copy_notes
 from hivemind.cli.specs.short_forms import parse_pair
-from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.list_view import Row, list_options
 from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request, run_for_each
 from hivemind.cli.waits.waiting_operations import report_waits, run_reporting_waits
 from hivemind.client import ApiError

@@ -22,7 +22,7 @@ from runtime.backups.repository.restic.project import write_project
 from runtime.backups.repository.restic.store import SNAPSHOTS
 from runtime.backups.repository.restic.trees import DUMP, Node, TreeBuilder, format_time
 from runtime.backups.repository.restic.walk import BLOCK_BYTES, BlobWriter, DirectoryWriter, Pass
-from runtime.volumes.archive import require_same_directory
+from runtime.volumes.archives.archive import require_same_directory
 from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.retries import Backoff, StoreUnavailable

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 from msgspec import Meta, Struct
 
-from runtime.volumes import key_derivation, sealing
+from runtime.volumes.archives import key_derivation, sealing
 
 T = TypeVar("T")
 Id = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]

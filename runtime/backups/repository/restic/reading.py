@@ -23,10 +23,10 @@ from runtime.backups.repository.restic.index import BlobLocation, Pack, run_bloc
 from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, identify_zeros, make_key
 from runtime.backups.repository.restic.store import DATA, run_each
 from runtime.backups.repository.restic.trees import FORMATS, Node, split_nodes, unquote_name
-from runtime.volumes import tar_writer
-from runtime.volumes.archive import CHUNK_BYTES
+from runtime.volumes.archives import tar_writer
+from runtime.volumes.archives.archive import CHUNK_BYTES
+from runtime.volumes.archives.file_headers import encode_file_headers
 from runtime.volumes.backups.store import ObjectMissing, StoreError
-from runtime.volumes.file_headers import encode_file_headers
 from runtime.waiting import open_plain_nursery
 
 _PACKS_AT_ONCE = 2

@@ -18,7 +18,7 @@ from runtime.backups.repository.restic.crypto import compute_id
 from runtime.backups.repository.restic.index import Index, run_blocking
 from runtime.backups.repository.restic.reading import Chunk, Entry, Item, list_entries, read_items
 from runtime.backups.repository.restic.trees import FORMATS, Node
-from runtime.volumes.attributes import set_attributes
+from runtime.volumes.archives.attributes import set_attributes
 from runtime.volumes.backups.store import StoreError
 
 _MARKER = ".hivemind-restoring-"

@@ -30,7 +30,7 @@ from runtime.backups.repository.restic.trees import (
     split_nodes,
     unquote_name,
 )
-from runtime.volumes.tar_writer import FileReader, TreeWalker, find_data_regions, is_sparse
+from runtime.volumes.archives.tar_writer import FileReader, TreeWalker, find_data_regions, is_sparse
 
 BLOCK_BYTES, PAGED_BLOCK_BYTES = 1 << 20, 32 << 10
 _MAX_BLOCKS = 1 << 16

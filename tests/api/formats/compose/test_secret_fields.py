@@ -12,8 +12,8 @@ import msgspec
 import pytest
 import yaml
 
-from api.deploy_engine.unresolved import find_unresolved
-from api.deploy_engine.wanted import DesiredObjects
+from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.missing_secrets import find_unresolved
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import Project, load
 from api.formats.compose.loader.local_files import embed_local_files

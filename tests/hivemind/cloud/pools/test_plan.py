@@ -18,10 +18,10 @@ from consensus.model.job import JobSpec
 from consensus.model.node import NodeStatus
 from consensus.model.node_pool import NodePool
 from consensus.model.volume import Volume
-from consensus.queries.machine_order import make_machine_request
-from hivemind.cloud.pools import trials
+from consensus.queries.nodes.machine_request import make_machine_request
+from hivemind.cloud.pools import failure_backoff
 from hivemind.cloud.pools.plan import Plan, PlannerInputs, PlannerMemory, make_plan
-from hivemind.orchestrator import placement
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, facts, running, spec
 
@@ -230,7 +230,7 @@ def test_a_lost_machine_with_data_is_kept_and_reported() -> None:
     name = world.order("workers")
     world.do(c.CreateVolume(Volume(name="db", created_at_s=0.0, node_id=name)))
     world.do(c.SetNodeStatus(name, NodeStatus.READY, NodeStatus.LOST))
-    world.now_s += trials.LOST_NODE_TIMEOUT_S
+    world.now_s += failure_backoff.LOST_NODE_TIMEOUT_S
     plan = world.plan()
     assert not world.removed(plan)
     assert f"machine {name} is lost, and not replaced, because it has the data of volume db" in world.message(plan)
@@ -249,7 +249,7 @@ def test_a_pool_gives_up_only_machines_without_data(fate: str, data: str) -> Non
         world.do(c.PushImage(namespace="default", image="web:1", version=version))
     world.do(c.SetNodeStatus(name, NodeStatus.READY, NodeStatus.LOST) if fate == "lost" else c.RemoveNode(name))
     world.plan()
-    world.now_s += trials.LOST_NODE_TIMEOUT_S
+    world.now_s += failure_backoff.LOST_NODE_TIMEOUT_S
     plan = world.plan()
     forced = [each.force for each in plan.commands if isinstance(each, c.DeleteCloudMachine)]
     assert forced == ([] if data else [False])

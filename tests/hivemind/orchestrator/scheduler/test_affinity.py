@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consensus import commands as c
-from hivemind.orchestrator import placement
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.affinity import NO_AFFINITY, match_affinity
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from membership import Coordinate

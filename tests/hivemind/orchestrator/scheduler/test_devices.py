@@ -15,7 +15,7 @@ from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.side_container import SideContainer
 from consensus.model.volume import Volume
-from hivemind.orchestrator import placement
+from hivemind.orchestrator.placing import placement
 from tests.consensus.making import spec
 from tests.hivemind.orchestrator.test_node_ports import cluster, messages, rounds
 from tests.hivemind.orchestrator.test_reconcilers import SILENCE

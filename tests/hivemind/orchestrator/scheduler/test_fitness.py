@@ -16,9 +16,10 @@ from consensus.model.node import HostPort
 from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.outcomes import Recorded, Refusal
-from hivemind.orchestrator import placement, replicas, rolling, rollout
-from hivemind.orchestrator.scheduler.impossible import explain_unschedulable
+from hivemind.orchestrator.apps import replicas, rolling, rollout
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.unschedulable import explain_unschedulable
 from runtime.engine.emulation import emulated_architectures
 from tests.consensus.making import Feed, facts, running, spec
 

@@ -13,8 +13,8 @@ from consensus.model.strategy import BlueGreen
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
-from consensus.queries.writers import find_contested_volume
-from hivemind.orchestrator.dry_run import DryRun, dry_run
+from consensus.queries.volumes.writers import find_contested_volume
+from hivemind.orchestrator.placing.dry_run import DryRun, dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.scheduler.test_fitness import gone, places, plan, wanted

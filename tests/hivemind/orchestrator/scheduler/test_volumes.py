@@ -8,7 +8,7 @@ from consensus import commands as c
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
-from hivemind.orchestrator import placement
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, spec
 

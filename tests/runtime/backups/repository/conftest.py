@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from runtime.volumes import sealing
+from runtime.volumes.archives import sealing
 from tests.support.repositories import make_repository
 
 

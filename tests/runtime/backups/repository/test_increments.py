@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from runtime.backups.repository.repository import Repository
-from runtime.volumes import tar_writer
-from runtime.volumes.archive import read_archive
+from runtime.volumes.archives import tar_writer
+from runtime.volumes.archives.archive import read_archive
 from runtime.volumes.backups import increment_format
 from tests.runtime.backups.repository.test_restic_format import read_volume, restore
 from tests.support.released import RELEASES, unpack_release

@@ -21,7 +21,7 @@ from runtime.backups.repository import files
 from runtime.backups.repository.errors import NoRepository, RepositoryDamaged, RepositoryExists, WrongPassphrase
 from runtime.backups.repository.key_file import KEY_FILE
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.archive import read_archive
+from runtime.volumes.archives.archive import read_archive
 from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.retries import StoreUnavailable

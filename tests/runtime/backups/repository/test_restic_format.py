@@ -20,7 +20,7 @@ from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic import packs, pruning, reading, trees, walk
 from runtime.backups.repository.restic.restoring import is_resumable
-from runtime.volumes.archive import read_archive
+from runtime.volumes.archives.archive import read_archive
 from runtime.volumes.backups import increment_format, retries
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump

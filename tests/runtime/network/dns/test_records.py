@@ -15,7 +15,7 @@ from consensus.model.app_spec import Port
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health
-from consensus.queries.hostnames import find_hostname
+from consensus.queries.apps.hostnames import find_hostname
 from runtime.network.dns.records import Answer, Forward, respond
 from tests.runtime.network.dns.cluster import Cluster
 

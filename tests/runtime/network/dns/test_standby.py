@@ -28,7 +28,7 @@ from runtime.network.dns.service import NameService
 from runtime.network.dns.sockets import MAX_PENDING, PendingQueries, ResolverSockets
 from runtime.network.dns.standby_keeper import StandbyController, end_standby, find_predecessor
 from runtime.network.dns.upstream import Upstream
-from runtime.supervision.containment import current_component
+from runtime.supervision.error_boundary import current_component
 from runtime.supervision.failures import Failures
 from tests.runtime.network.dns.cluster import Cluster
 from tests.runtime.network.dns.test_service import FakeOverlay

@@ -15,7 +15,7 @@ from pathlib import Path
 from runtime.network.namespaces import in_new_network
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.ruleset import changes, replace_table
-from runtime.supervision.containment import current_component
+from runtime.supervision.error_boundary import current_component
 from tests.runtime.network.nft.test_large_rulesets import apply
 
 NODE, GATEWAY = "192.0.2.7", "10.244.0.1"

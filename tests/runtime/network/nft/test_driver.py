@@ -15,8 +15,8 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from consensus import commands as c
 from consensus.model.node import NodeStatus
 from runtime.network.nft import traffic_log
+from runtime.network.nft.abandoned_replicas import AbandonedReplicas
 from runtime.network.nft.driver import PacketRules, PacketRulesConfig
-from runtime.network.nft.forgotten import AbandonedReplicas
 from runtime.network.nft.nft import Nft
 from runtime.network.overlay import netlink_reader
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve

@@ -26,11 +26,11 @@ from consensus.model.backup import BackupRun, BackupSpec, DirectoryTarget, Dump,
 from consensus.model.copy_record import DumpLoad
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
-from consensus.queries.undo import find_load, find_undo
+from consensus.queries.backups.undo import find_load, find_undo
 from runtime.engine.base import ContainerSpec
 from runtime.node import disks
-from runtime.volumes import sealing
-from runtime.volumes.archive import ArchiveError
+from runtime.volumes.archives import sealing
+from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.backups.commands import build_environment
 from runtime.volumes.backups.dump_contents import inspect_mysql_dump
 from runtime.volumes.backups.dump_format import DumpPacker, check_dump, unpack_dump

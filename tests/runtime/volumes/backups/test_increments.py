@@ -19,8 +19,14 @@ from msgspec.structs import replace
 
 from consensus.log.features import LEVEL
 from consensus.model.backup import BackupResult, BackupSpec, DirectoryTarget, Dump, Retention, S3Target
-from runtime.volumes import tar_writer
-from runtime.volumes.archive import ArchiveError, PeekableReader, open_decompressor, read_archive, write_archive
+from runtime.volumes.archives import tar_writer
+from runtime.volumes.archives.archive import (
+    ArchiveError,
+    PeekableReader,
+    open_decompressor,
+    read_archive,
+    write_archive,
+)
 from runtime.volumes.backups import increment_format, increments
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.increment_format import BLOCK_BYTES, SPAN_BYTES, IncrementWriter, Index, rebuild_archive

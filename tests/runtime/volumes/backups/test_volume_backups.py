@@ -34,14 +34,14 @@ from consensus.model.backup import (
 )
 from consensus.model.volume import Volume
 from consensus.store.state import State
-from runtime.volumes import key_derivation, sealing
+from runtime.volumes.archives import key_derivation, sealing
+from runtime.volumes.archives.sealing import MAGIC, SealBroken, Sealer, decrypt_chunks
 from runtime.volumes.backups import retries, s3_store
+from runtime.volumes.backups.encrypted_chunks import WritingKeys
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import StoreError, write_bytes
-from runtime.volumes.backups.stored_pieces import WritingKeys
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed, VolumeNotHere
-from runtime.volumes.sealing import MAGIC, SealBroken, Sealer, decrypt_chunks
 from tests.runtime.volumes.backups.strict_store import StrictStore
 from tests.runtime.volumes.hosts import World
 from tests.support.addresses import refusing_server

@@ -10,9 +10,10 @@ from consensus import commands as c
 from consensus.log.errors import Unavailable
 from consensus.model.copy_record import CopyName
 from consensus.model.mounts import VolumeMount
-from consensus.queries.copy_records import find_live_copy
+from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.replica.proposer import Committed
-from hivemind.orchestrator import placement, replicas
+from hivemind.orchestrator.apps import replicas
+from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes.groups import make_plan
 from hivemind.orchestrator.volumes.leases import Leases
@@ -21,7 +22,7 @@ from runtime.agent import Agent
 from runtime.engine.base import VolumeState
 from runtime.volumes.fence.grants import Grants
 from runtime.volumes.fence.interface import EnforcedFence, FenceError, Timer
-from runtime.volumes.fence.keeper import FenceController
+from runtime.volumes.fence.lease_renewer import FenceController
 from runtime.volumes.results import VolumeUnreachable
 from tests.consensus.making import spec
 from tests.hivemind.orchestrator.test_volume_groups import Cluster

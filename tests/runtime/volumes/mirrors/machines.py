@@ -16,7 +16,7 @@ from consensus.commands.volume_group import GroupPlan
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume_group import Promotion, VolumePolicy
-from consensus.queries.volume_groups import find_group
+from consensus.queries.volumes.volume_groups import find_group
 from runtime.peers.nodes import Nodes
 from runtime.tasks.image_pulls import ImagePulls
 from runtime.volumes.mirrors.node import NodeMirrors

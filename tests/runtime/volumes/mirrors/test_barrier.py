@@ -8,7 +8,7 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute
 from runtime.volumes.mirrors import continuity
 from runtime.volumes.mirrors.barrier import Barrier, NotConfirmed
-from runtime.volumes.mirrors.stamps import Stamp
+from runtime.volumes.mirrors.lag_clock import Stamp
 from tests.runtime.volumes.mirrors.machines import open_site, until
 
 WEB = AppSpec(

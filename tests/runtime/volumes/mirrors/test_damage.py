@@ -14,7 +14,7 @@ import trio
 
 from consensus import commands as c
 from consensus.model.volume_group import PoolDamage, StoragePoolReport
-from consensus.queries.damage import list_problems
+from consensus.queries.volumes.damage import list_problems
 from runtime.volumes.mirrors import health
 from runtime.volumes.pool import btrfs, damage, scrub
 from tests.runtime.volumes.mirrors.machines import open_site, read_tree, until

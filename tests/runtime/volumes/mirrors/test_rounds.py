@@ -18,7 +18,7 @@ from runtime.volumes.mirrors.services import PREPARE, PrepareRequest
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeNotHere
 from tests.runtime.volumes.mirrors.machines import come_to_rest, count_written, open_site, read_tree, until
-from tests.runtime.volumes.test_folder_sync import write
+from tests.runtime.volumes.sync.test_folder_sync import write
 
 MIB = 1 << 20
 

@@ -12,12 +12,13 @@ from consensus.log.errors import Unavailable
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
-from consensus.queries.volume_groups import find_group, is_in_pool
+from consensus.queries.volumes.volume_groups import find_group, is_in_pool
 from runtime.engine.base import ContainerSpec, Mount
-from runtime.volumes import pool_moves, sync_base
+from runtime.volumes.copying import pool_moves
+from runtime.volumes.copying.pool_moves import PoolMoves, is_worth_another_pass
 from runtime.volumes.pool import quotas
-from runtime.volumes.pool_moves import PoolMoves, is_worth_another_pass
 from runtime.volumes.results import VolumeBusy
+from runtime.volumes.sync import sync_base
 from tests.runtime.volumes.hosts import World, pieces_of
 from tests.support.pools import MIB
 from tests.support.waiting import wait_until_async

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from hivemind.machine import findings
 from runtime.node.disks import Disk
-from runtime.volumes.pool import btrfs, image, place, support
+from runtime.volumes.pool import btrfs, image, location, support
 from runtime.volumes.pool import pool as pool_module
 from runtime.volumes.pool.growth import Growth
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
@@ -35,26 +35,26 @@ def test_growth_makes_room_but_never_shrinks_the_file_or_fills_the_disk(size, fr
 
 def test_the_setting_never_leaves_a_pool_behind(tmp_path):
     data, first, second = (tmp_path / name for name in ("data", "first", "second"))
-    directory = place.find_directory(data)
+    directory = location.find_directory(data)
     for folder in (directory / "root", first, second):
         folder.mkdir(parents=True)
-    with pytest.raises(place.PoolElsewhere, match="expected an existing directory"):
-        place.apply_pool_dir(data, tmp_path / "typo")
-    place.apply_pool_dir(data, first)
+    with pytest.raises(location.PoolElsewhere, match="expected an existing directory"):
+        location.apply_pool_dir(data, tmp_path / "typo")
+    location.apply_pool_dir(data, first)
     (directory / "pool.img").write_text("data")
 
     for setting in (None, first):
-        place.apply_pool_dir(data, setting)
-    with pytest.raises(place.PoolElsewhere, match="move it to"):
-        place.apply_pool_dir(data, second)
+        location.apply_pool_dir(data, setting)
+    with pytest.raises(location.PoolElsewhere, match="move it to"):
+        location.apply_pool_dir(data, second)
     aside = (first / "hivemind-pool").rename(tmp_path / "not mounted")
-    place.apply_pool_dir(data, first)
-    assert place.is_detached(directory)
-    with pytest.raises(place.PoolElsewhere, match="move it to"):
-        place.apply_pool_dir(data, second)
+    location.apply_pool_dir(data, first)
+    assert location.is_detached(directory)
+    with pytest.raises(location.PoolElsewhere, match="move it to"):
+        location.apply_pool_dir(data, second)
 
     aside.rename(second / "hivemind-pool")
-    place.apply_pool_dir(data, second)
+    location.apply_pool_dir(data, second)
     assert (directory / "pool.img").read_text() == "data"
 
 

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
-from consensus.queries.copy_records import find_live_copy
-from hivemind.node.volume_watch import plan
+from consensus.queries.volumes.copy_records import find_live_copy
+from hivemind.node.monitors.volume_watch import plan
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.engine.errors import EngineError, PathNotFound
 from runtime.volumes.pool import btrfs, quotas

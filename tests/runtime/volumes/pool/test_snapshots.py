@@ -15,16 +15,16 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 from runtime.engine.errors import EngineError
-from runtime.volumes import update_snapshots
-from runtime.volumes.archive import read_archive
+from runtime.volumes.archives.archive import read_archive
+from runtime.volumes.copying import update_snapshots
+from runtime.volumes.copying.update_snapshots import SnapshotTaker
 from runtime.volumes.pool import btrfs, quotas
 from runtime.volumes.results import VolumeBusy
-from runtime.volumes.update_snapshots import SnapshotTaker
 from tests.consensus.apply.test_deploy_point import LABELS, begin_deploy
 from tests.consensus.apply.test_update_snapshot import begin_migration
 from tests.consensus.making import spec
 from tests.runtime.volumes.hosts import World, pieces_of
-from tests.runtime.volumes.test_folder_sync import read, write
+from tests.runtime.volumes.sync.test_folder_sync import read, write
 from tests.support.pools import MIB
 
 MOUNTS = [VolumeMount("data", "/data")]

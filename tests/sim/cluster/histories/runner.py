@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import trio
 
-from hivemind.node.parts import Components
+from hivemind.node.components.wiring import Components
 from hivemind.reboots import machine
 from runtime.backups.repository.repository import Repository
 from tests.sim.cluster.histories.commands import (

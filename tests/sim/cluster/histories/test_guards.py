@@ -22,17 +22,17 @@ def empty(*_, **__):
 
 
 GUARDS = {
-    "consensus.queries.claims:_list_migrations": (
+    "consensus.queries.stacks.claims:_list_migrations": (
         empty,
         "migration-keeps-database",
         "3 copies+; deploy; until migrating; move spare",
     ),
-    "consensus.queries.operations:find_move_conflict": (
+    "consensus.queries.stacks.operations:find_move_conflict": (
         nothing,
         "migration-keeps-database",
         "3 copies+; deploy; until migrating; drain data",
     ),
-    "consensus.queries.drain:awaits_migration": (
+    "consensus.queries.nodes.drain:awaits_migration": (
         nothing,
         "one-migration",
         "3 plain+; deploy; until migrating; drain migration",
@@ -45,18 +45,22 @@ GUARDS = {
     "api.deploy_engine.stages:plan_first_stage": (nothing, "no-gap", "1 plain; deploy rename broken"),
     "api.deploy_engine.second_writers:check_writers": (empty, "one-writer", "1 plain; deploy rename rename-db"),
     "consensus.apply.volume:used_by": (nothing, "data-stays", "1 plain; volume-rm; wait 5; restart"),
-    "hivemind.orchestrator.stack_deploys:_may_roll_back": (nothing, "deploy-is-atomic", "1 plain; deploy broken db"),
-    "consensus.queries.stack_backups:explain_delay": (
+    "hivemind.orchestrator.stacks.stack_deploys:_may_roll_back": (
+        nothing,
+        "deploy-is-atomic",
+        "1 plain; deploy broken db",
+    ),
+    "consensus.queries.backups.stack_backups:explain_delay": (
         nothing,
         "backup-awaits-migration",
         "1 plain+; deploy; until migrating; backup",
     ),
-    "consensus.queries.endings:_is_migrated": (
+    "consensus.queries.apps.dependencies:_is_migrated": (
         nothing,
         "site-recovers",
         "3 plain+; deploy slow-migration; until migrating; power-off web",
     ),
-    "consensus.queries.restores:list_running_tasks": (empty, "one-writer", "1 plain; restore"),
+    "consensus.queries.backups.restores:list_running_tasks": (empty, "one-writer", "1 plain; restore"),
 }
 """Each guard with its replacement, the invariant that this breaks, and a history that shows it."""
 

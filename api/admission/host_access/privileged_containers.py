@@ -1,0 +1,213 @@
+"""Authorizes changing or exec'ing into containers that have root-equivalent access ("power") to their node.
+
+Whoever chooses the program of such a container gains its access. There are two kinds: containers with settings such as
+`privileged`, and all replicas on the process engine, which run as processes of the daemon's user.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.admission.host_access.fields import describe_program, find_restricted
+from api.admission.host_access.values import CheckContext
+from api.auth.identity import Identity
+from api.http.errors import PermissionDenied
+from consensus.apply.naming import as_written
+from consensus.authorization.access import CHANGE_NODES, VIEW_ENV
+from consensus.authorization.namespace_scope import EVERYWHERE, NamespaceScope
+from consensus.log.features import CONFINED_WORKLOADS
+from consensus.model.app_spec import AppSpec
+from consensus.model.engine_support import PROCESS, process_lacks
+from consensus.model.host_access import DELEGATED_LABEL, TRUST_LABEL, is_delegated, is_open_to_roles
+from consensus.model.namespace import format_for_command, short
+from consensus.model.node import Node, NodeStatus
+from consensus.model.ownership import AuthorRights
+from consensus.model.strategy import Strategy
+from consensus.model.task import Task
+from consensus.model.workload import WorkloadSpec
+from consensus.store.state import State
+
+PERMISSION = f"{CHANGE_NODES.permission}, which role {CHANGE_NODES.access.role} has"
+_MAX_LISTED = 5
+
+
+class Author(Struct, frozen=True):
+    """The user who made a request.
+
+    Attributes:
+        reach: the namespaces in which the user may perform the request's operation.
+        writes_record: whether the operation is a `RecordWrite`, whose value the server has composed.
+    """
+
+    identity: Identity
+    reach: NamespaceScope
+    writes_record: bool = False
+
+    @property
+    def may_change_nodes(self) -> bool:
+        run = self.identity.run
+        if run is not None:
+            return run.node_power and not self.identity.input_limits
+        return not self.identity.reach(CHANGE_NODES).nowhere
+
+    @property
+    def rights(self) -> AuthorRights:
+        if self.may_change_nodes:
+            return "nodes"
+        return "cluster" if self.identity.without_run.reach(VIEW_ENV).everywhere else "namespaces"
+
+    @property
+    def lacked_permission(self) -> str:
+        """Text for error messages that names the permission needed for node access, and how to get it."""
+        run = self.identity.run
+        if limits := self.identity.input_limits:
+            return (
+                f"{CHANGE_NODES.permission}, but the request reuses stored input that was written without it"
+                f" (last by {format_paths(each.author for each in limits)}); an admin can review that, and approve it"
+                f" with `{' && '.join(each.approval for each in limits)}`"
+            )
+        if run is None or not run.may_be_granted:
+            return PERMISSION
+        command = f"hivemind owner set pipeline {format_for_command(run.pipeline, run.namespace)} --node-power"
+        return f"{CHANGE_NODES.permission}, which an admin grants to the stack with `{command}`"
+
+
+def format_paths(paths: Iterable[str]) -> str:
+    """Format the first few distinct `paths` as a comma-separated list."""
+    names = list(dict.fromkeys(paths))
+    return ", ".join(names[:_MAX_LISTED]) + (
+        f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
+    )
+
+
+def find_powers(state: State, spec: WorkloadSpec) -> dict[tuple[str, str], str]:
+    """Return the paths of the settings that give the containers access to their node, by `Finding.key`."""
+    found = find_restricted(spec, CheckContext(state, spec.namespace, EVERYWHERE))
+    return {finding.key: finding.path for finding in found if finding.is_power}
+
+
+def authorise_program(
+    state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec, strategy: Strategy | None = None
+) -> None:
+    """Raise PermissionDenied if changing `before` to `spec` would run something new with node access.
+
+    `strategy` is the deployment's strategy. Its hooks run with the settings of either spec.
+    """
+    if author.may_change_nodes or is_delegated(before):
+        return
+    powers = find_powers(state, before)
+    if not powers:
+        return
+    known = [_describe(state, each) for each in (before, *_list_approved_revisions(state, before, powers))]
+    hooks = describe_program(strategy, "update_strategy")
+    changed = [path for path, value in hooks.items() if known[0].get(path) != value]
+    if find_powers(state, spec) and (wanted := _describe(state, spec)) not in known:
+        changed += [path for path in {**wanted, **known[0]} if wanted.get(path) != known[0].get(path)]
+    if changed:
+        raise _node_access_error(author, format_paths(changed), before, powers.values())
+
+
+def _list_approved_revisions(
+    state: State, spec: WorkloadSpec, powers: dict[tuple[str, str], str]
+) -> Iterator[WorkloadSpec]:
+    """Yield the app's earlier revisions with the same node access. Only an authorized user can have written them."""
+    app = state.apps.get(spec.name)
+    for entry in () if app is None else app.history:
+        earlier = state.specs.get((spec.name, entry.revision))
+        if earlier is not None and not is_delegated(earlier) and find_powers(state, earlier).keys() == powers.keys():
+            yield earlier
+
+
+def _describe(state: State, spec: WorkloadSpec) -> dict[str, object]:
+    """Return a spec's program fields, normalised so that a stored spec equals the request that wrote it.
+
+    Stored specs use keys where requests use names.
+    """
+    written = as_written(state, spec)
+    if isinstance(written, AppSpec):
+        written = replace(written, service=written.service or short(spec.name))
+    return describe_program(written)
+
+
+def authorise_control(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
+    """Raise PermissionDenied unless the user may control what the containers of a stored spec run.
+
+    `what` names the input that is being changed.
+    """
+    authorise_power(state, author, spec, what)
+    authorise_engine(state, author, spec, what)
+
+
+def authorise_entry(state: State, author: Author, task: Task, what: str) -> None:
+    """Raise PermissionDenied unless the user may exec in, copy files to or from, or connect to `task`."""
+    spec, node = state.resolve_spec(task), state.nodes.get(task.node_id or "")
+    authorise_power(state, author, spec, what)
+    if not author.reach.everywhere and node is not None and not is_open_to_roles(node, spec.namespace):
+        raise _process_engine_error(what, node, spec.namespace)
+
+
+def authorise_power(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
+    """Raise PermissionDenied if the containers of `spec` have node access that the user lacks."""
+    if not author.may_change_nodes and not is_delegated(spec) and (powers := find_powers(state, spec)):
+        raise _node_access_error(author, what, spec, powers.values())
+
+
+def _node_access_error(author: Author, what: str, spec: WorkloadSpec, powers: Iterable[str]) -> PermissionDenied:
+    return PermissionDenied(
+        f"{what}: {short(spec.name)!r} has access to its node ({format_paths(powers)}), so this needs permission"
+        f" {author.lacked_permission}; an admin can allow it to others with its label {DELEGATED_LABEL}=true"
+    )
+
+
+def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str, *, has_hooks: bool = False) -> None:
+    """Raise PermissionDenied if a namespace-limited user writes a `spec` that the process engine would run.
+
+    If other nodes can run it, the scheduler keeps it off the process engine (`App.confined`).
+    """
+    if author.reach.everywhere:
+        return
+    namespace, tenant = spec.namespace, state.find_node_tenant(spec.namespace)
+    nodes = [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT and node.belongs_to(tenant)]
+    closed = {node.id: node for node in nodes if not is_open_to_roles(node, namespace)}
+    if not closed:
+        return
+    tasks = (
+        (task for task in state.list_app_tasks(spec.name) if not task.is_ended_attempt)
+        if _is_stored(state, spec)
+        else ()
+    )
+    used = next((closed[task.node_id] for task in tasks if task.node_id in closed), None)
+    # Older leaders do not keep confined specs off these nodes.
+    may_get_there = state.feature_level < CONFINED_WORKLOADS and not state.is_isolated(namespace)
+    if used or len(closed) == len(nodes) or (may_get_there and (has_hooks or not process_lacks(spec))):
+        raise _process_engine_error(what, used or closed[min(closed)], namespace)
+
+
+def explain_engines(state: State, namespaces: Collection[str]) -> str:
+    """Explain how process engine nodes affect the users of `namespaces`, or return "" if there are no such nodes."""
+    nodes = [
+        node for node in state.nodes.values() if node.facts.engine == PROCESS and node.status is not NodeStatus.LEFT
+    ]
+    if not nodes or not namespaces:
+        return ""
+    return (
+        f"On nodes with the process engine ({format_paths(sorted(node.id for node in nodes))}), commands have all privileges"
+        " of the daemon's user. Its users run commands there only if the node has their namespace in a label, as in"
+        f" {TRUST_LABEL}={'+'.join(sorted(namespaces))}"
+    )
+
+
+def _is_stored(state: State, spec: WorkloadSpec) -> bool:
+    row = state.apps.get(spec.name) or state.jobs.get(spec.name)
+    return row is not None and row.spec.namespace == spec.namespace
+
+
+def _process_engine_error(what: str, node: Node, namespace: str) -> PermissionDenied:
+    return PermissionDenied(
+        f"{what}: node {node.id} has the process engine, where commands have all privileges of the daemon's user;"
+        f" an admin can allow that to the users of namespace {namespace!r} with"
+        f" `hivemind node label {node.id} {TRUST_LABEL}={namespace}`"
+    )

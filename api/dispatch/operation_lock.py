@@ -1,0 +1,45 @@
+"""Mutual exclusion between a request that replaces a volume's data and other operations on that volume."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+
+from msgspec.structs import replace
+
+from api.dispatch.call import Call
+from api.http.errors import Conflict
+from consensus.model.operation import Activity, Step
+from consensus.replica.operation_lock import TurnRefused, hold_operation_lock, make_operation
+
+
+@asynccontextmanager
+async def lock_volume(
+    call: Call,
+    volume: str,
+    node_id: str,
+    title: str,
+    *,
+    step: Step = Step.VOLUME_RESTORE,
+    activity: Activity = Activity.VOLUME_RESTORE,
+    replaces: bool = True,
+) -> AsyncIterator[None]:
+    """Wait for conflicting operations, and hold the volume's operation lock during the block. Raises `ApiError`.
+
+    `volume` is the volume's key, and `node_id` is the node that receives the data. If `replaces` is false, the data
+    goes to a new volume, so the lock only keeps that node from leaving the cluster. An atomic batch cannot wait, so the
+    state machine rejects its command if there is a conflict.
+    """
+    await call.confirm()
+    if call.is_batched or call.is_rebuilt or volume not in call.state.volumes:
+        yield
+        return
+    row = make_operation(call.state, call.deps.cluster.node_id, step, activity, title, volume, node_id)
+    row = row if replaces else replace(row, volume="")
+    defer = partial(call.services.background.start, title)
+    try:
+        async with hold_operation_lock(call.deps.replica, call.deps.proposer, row, defer):
+            yield
+    except TurnRefused as error:
+        raise Conflict(str(error)) from None

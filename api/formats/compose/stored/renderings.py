@@ -1,0 +1,73 @@
+"""Loads a stack's rendering: its source specs from the files, and the specs with its settings applied.
+
+Each deploy starts from the rendering. It is reconstructed if an older version last deployed the stack.
+"""
+
+from __future__ import annotations
+
+import trio
+from msgspec.structs import replace
+
+from api.deploy_engine.changes import as_request
+from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.render.stack import load_source, render
+from api.deploy_engine.settings_store import load_settings
+from api.dispatch.call import Call
+from api.formats.compose.stored.import_0_7 import import_stack
+from api.formats.compose.stored.stored_stack import StoredStack
+from consensus.apply.stack_objects import list_rows
+from consensus.apply.stack_rollouts import find_target_spec
+from consensus.log.features import STACK_SETTINGS
+from consensus.model.stack_rendering import Rendering
+from consensus.model.stack_settings import StackSettings
+from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.store.state import State
+
+
+async def load_rendering(call: Call, stack: str) -> Rendering:
+    """Return the stack's source and rendered specs, which are empty for a new stack. Raises ApiError."""
+    if (stored := find_rendering(call.state, stack)) is not None:
+        return stored
+    # A preview uses production's settings, so it has no record of the values that they replaced.
+    is_known = call.state.feature_level >= STACK_SETTINGS and stack not in call.state.previews
+    if not (is_known and (list_rows(call.state, "apps", stack) or list_rows(call.state, "jobs", stack))):
+        return Rendering()
+    # Reading the stored files must not limit the request to their author's permissions.
+    return await import_stack(call.follow_up(), stack)
+
+
+async def update_source(call: Call, stack: str, rendering: Rendering) -> Rendering:
+    """Return `rendering` with its source interpolated again with the current stack variables.
+
+    This is for services that stay deployed although the new files omit them. Raises ApiError.
+    """
+    stored, settings = StoredStack(call.follow_up(), stack, rendering.source), load_settings(call, stack)
+    if not stored.is_outdated(settings):
+        return rendering
+    base = (await stored.describe(settings)).base
+    return replace(rendering, source=replace(rendering.source, apps=dict(base.apps), jobs=dict(base.jobs)))
+
+
+async def render_running(call: Call, stack: str) -> tuple[StackSettings, Rendering]:
+    """Return the stack's settings and its rendering. Raises ApiError.
+
+    The returned settings record which source values they override.
+    """
+    settings, rendering = load_settings(call, stack), await load_rendering(call, stack)
+    rendered = await trio.to_thread.run_sync(render, stack, load_source(stack, rendering.source), settings, {})
+    return rendered.settings, rendering
+
+
+def describe_running(state: State, stack: str) -> DesiredObjects:
+    """Return the stack's deployed apps and jobs, with their images and secrets, as of the end of any rollout."""
+    apps = (as_request(state, find_target_spec(state, app)) for app in list_rows(state, "apps", stack))
+    jobs = (as_request(state, job.spec) for job in list_rows(state, "jobs", stack))
+    return DesiredObjects(
+        apps={spec.name: spec for spec in apps},
+        jobs={spec.name: spec for spec in jobs},
+        volumes={},
+        secrets={},
+        configs={},
+        unsized=frozenset(),
+        notes=(),
+    )

@@ -1,0 +1,189 @@
+"""Stores and loads the compose files that a stack was deployed from.
+
+The files may contain passwords, so they are stored as a secret in the stack's namespace.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Collection, Mapping
+
+import msgspec
+import trio
+import zstandard
+from msgspec.structs import replace
+
+from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.settings_store import translate_unavailable
+from api.deploy_engine.substitutions import mount_variable, name_references
+from api.dispatch.batch import Operation, RecordWrite
+from api.dispatch.call import Call
+from api.formats import bounded_zstd
+from api.formats.compose.files import ComposeFiles
+from api.formats.compose.loader.built_images import GENERATED_MARKER
+from api.http.errors import Unavailable
+from api.specs.secret_values import has_value
+from api.specs.stored_inputs import limit_to_author_permissions
+from api.views.stack import LABEL, find_files_secret
+from consensus.authorization.access import Access, RequiredPermission
+from consensus.log.features import PROJECT_MOUNTS
+from consensus.model.namespace import short
+from consensus.model.ownership import AuthorRights
+from consensus.model.secret import SecretUnavailable
+from consensus.model.versions import MAX_BYTES
+from consensus.queries.security.authors import find_author_permissions
+from consensus.queries.stacks.owned_objects import EXTERNAL_LABEL, list_created, name_entry
+
+SECRET_NAME = LABEL
+"""The name of the secret that holds the files."""
+_RESOURCE_TYPE_NAMES = {"volumes": "volume", "secrets": "secret", "config_files": "config file"}
+
+
+class StoredFiles(ComposeFiles, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Compose files stored together with the decrypted values that they refer to.
+
+    Both are in the same version of the secret, so they roll back together.
+
+    Attributes:
+        decrypted: the values, keyed by variable name. They must never appear in an API response.
+    """
+
+    decrypted: dict[str, str] = msgspec.field(default_factory=dict)
+
+
+async def load_files(call: Call, stack: str, version: int = 0) -> ComposeFiles | None:
+    """Return the files of the last deploy, or an earlier `version`, or None if no files were stored.
+
+    Raises Unavailable if this node cannot decrypt them.
+    """
+    files = await _load_stored(call, stack, version)
+    if files is None:
+        return None
+    environment = {name: _hide_value(call, stack, name, text) for name, text in files.environment.items()}
+    return replace(_omit_decrypted(files), environment=environment)
+
+
+def _hide_value(call: Call, stack: str, name: str, text: str) -> str:
+    """Return a reference in place of `text` if the services received this variable as a secret.
+
+    Pipeline runs of version 0.7.0 stored such values with the files, and the stack's variables may no longer include
+    them.
+    """
+    for reference in name_references([(name, text)]):
+        if (row := find_secret(call.state, stack, mount_variable(reference).name)) is not None:
+            with translate_unavailable():
+                values = [call.deps.secret_values.open(call.state, row.name, version) for version in row.versions]
+            return f"$({reference})" if text.encode() in values else text
+    return text
+
+
+async def load_decrypted(call: Call, stack: str) -> dict[str, str]:
+    """Return the decrypted values that the files of the last deploy refer to. Raises Unavailable."""
+    files = await _load_stored(call, stack, 0)
+    if not isinstance(files, StoredFiles):
+        return {}
+    limit_to_author_permissions(call, find_files_secret(call.state, stack), stack)
+    return files.decrypted
+
+
+def _omit_decrypted(files: ComposeFiles) -> ComposeFiles:
+    return ComposeFiles(**{name: getattr(files, name) for name in ComposeFiles.__struct_fields__})
+
+
+async def _load_stored(call: Call, stack: str, version: int) -> ComposeFiles | None:
+    row = find_files_secret(call.state, stack)
+    if row is None:
+        return None
+    try:
+        value = call.deps.secret_values.open(call.state, row.name, version or row.version)
+    except SecretUnavailable as error:
+        raise Unavailable(str(error)) from None
+    return await trio.to_thread.run_sync(_unpack, value)
+
+
+class FileStoragePlan(msgspec.Struct, frozen=True):
+    """The planned operations that store a stack's files, keyed by title.
+
+    `has_files` says whether the files will be stored once the operations have run.
+    """
+
+    operations: Mapping[str, Operation]
+    warnings: list[str]
+    has_files: bool
+
+
+async def plan_storage(
+    call: Call,
+    stack: str,
+    files: ComposeFiles | None,
+    *,
+    external: Collection[str] = (),
+    rights: AuthorRights | None = None,
+) -> FileStoragePlan:
+    """Plan to store `files`, or to delete the files of an earlier deploy if `files` is None.
+
+    `external` lists the objects that the files declare external, in the format of `name_entry`. For `rights`, see
+    `RecordWrite`.
+    """
+    declared = {
+        entry: f"{noun} {short(key)}"
+        for table, noun in (_RESOURCE_TYPE_NAMES.items() if external else ())
+        for key in list_created(call.state, table, stack)
+        if (entry := name_entry(table, key)) in external
+    }
+    given_up = " ".join(declared)
+    before, path = find_files_secret(call.state, stack), f"/security/secrets/{SECRET_NAME}?namespace={stack}"
+    if files is not None and call.state.feature_level < PROJECT_MOUNTS:
+        # Older nodes cannot decode file permissions or empty directories.
+        plain = {name: replace(file, access=None) for name, file in files.files.items() if not name.endswith("/")}
+        files = replace(files, files=plain)
+    data = b"" if files is None else await trio.to_thread.run_sync(_pack, files)
+    problem = ""
+    if len(data) > MAX_BYTES:
+        problem, data = f"compressed, they exceed {MAX_BYTES // 1024} KiB", b""
+    others = {} if before is None else {key: text for key, text in before.labels.items() if key != EXTERNAL_LABEL}
+    labels = {**others, LABEL: stack, **({EXTERNAL_LABEL: given_up} if given_up else {})}
+    content = {"value": base64.b64encode(data).decode(), "encoding": "base64", "labels": labels}
+    if before is None:
+        new = {"name": SECRET_NAME, "namespace": stack, "description": "The stack's compose file"}
+        verb, operation = "create", RecordWrite("POST", "/security/secrets/create", content | new, rights)
+    elif data:
+        verb, operation = "update", RecordWrite("PUT", path, content, rights)
+    else:
+        verb, operation = "delete", RecordWrite("DELETE", path)
+    needed = bool(data) if before is None else labels != before.labels or not has_value(call, before, data)
+    if needed and not call.identity.reach(need := RequiredPermission(Access.OPERATE, f"secrets:{verb}")).holds(stack):
+        problem, needed = f"you lack the permission {need.permission}", False
+    warnings = [f"the files are not kept for later changes: {problem}"] if files is not None and problem else []
+    if problem or not data:
+        warnings += [
+            f"{name}: the stack created it, so `stack rm --volumes` deletes it in spite of `external`"
+            for name in declared.values()
+        ]
+    return FileStoragePlan(
+        {f"secret {SECRET_NAME}": operation} if needed else {}, warnings, has_files=bool(data) and not problem
+    )
+
+
+async def plan_restore_files(call: Call, stack: str, version: int) -> Mapping[str, Operation]:
+    """Return the operations that restore this version of the files, keyed by title; {} if it no longer exists."""
+    row = find_files_secret(call.state, stack)
+    if row is None or version not in row.versions:
+        return {}
+    files = await _load_stored(call, stack, version)
+    external, rights = row.labels.get(EXTERNAL_LABEL, "").split(), find_author_permissions(call.state, row, version)
+    return (await plan_storage(call, stack, files, external=external, rights=rights)).operations
+
+
+def is_generated(value: bytes) -> bool:
+    """Return whether the stored files in `value` are a compose file that was generated for a build. Blocks."""
+    return _unpack(value).file.startswith(GENERATED_MARKER)
+
+
+def _pack(files: ComposeFiles) -> bytes:
+    return zstandard.compress(msgspec.msgpack.encode(files))
+
+
+def _unpack(value: bytes) -> ComposeFiles:
+    files = msgspec.msgpack.decode(bounded_zstd.decompress(value), type=StoredFiles)
+    return files if files.decrypted else _omit_decrypted(files)

@@ -1,0 +1,145 @@
+"""Applies settings to a stack's stored source (the specs from its files), for a settings change or rollback."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import trio
+from msgspec.structs import replace
+
+from api.deploy_engine.decrypted import NAME_PREFIX
+from api.deploy_engine.render.stack import Rendered, load_source, render
+from api.deploy_engine.render.variables import Readings
+from api.deploy_engine.rendering import may_search
+from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.substitutions import Variables, move_configs, name_references, replace_values
+from api.deploy_engine.variable_secrets import find_named_secrets
+from api.dispatch.call import Call
+from api.formats.compose.files import ComposeFiles
+from api.formats.compose.stored.decrypted_files import separate_decrypted
+from api.formats.compose.stored.reinterpolation import InterpolatedProject, compare_interpolations, read_files
+from api.formats.compose.stored.secret_variables import select_referenced_variables
+from api.formats.compose.stored.stored_files import load_files
+from api.formats.compose.stored.stored_variables import list_other_secret_variables
+from api.http.errors import InvalidRequest
+from api.specs.stored_inputs import limit_to_author_permissions
+from api.views.stack import find_files_secret
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.secret_references import PREFIX
+from consensus.model.stack_rendering import StoredSource
+from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings
+
+
+class StoredStack:
+    """A stack's stored source and its compose files, which are parsed lazily and cached per set of variables.
+
+    `files_version` is 0 for the newest files. All methods may raise ApiError.
+    """
+
+    def __init__(self, call: Call, stack: str, source: StoredSource, files_version: int = 0) -> None:
+        self.source = source
+        self._call, self._stack, self._files_version = call, stack, files_version
+        self._files: ComposeFiles | None = None
+        self._others: Variables = []
+        self._readings: dict[object, InterpolatedProject] = {}
+
+    async def render(self, settings: StackSettings, *, has_contents: bool = False) -> Rendered:
+        """Render the source with `settings`.
+
+        If `has_contents`, include the secrets and config files that the files define. Raises InvalidRequest if the
+        files are invalid with these variables.
+        """
+        readings = (
+            await self.read_with_old_and_new_variables(settings) if has_contents or self.is_outdated(settings) else None
+        )
+        values = name_references([*settings.secret_variables, *self._others])
+        source = load_source(self._stack, self.source)
+        return await trio.to_thread.run_sync(partial(render, self._stack, source, settings, values, readings=readings))
+
+    async def describe(self, settings: StackSettings, *, has_contents: bool = False) -> Rendered:
+        """Like `render`, but leave the variables unapplied if they would make the files invalid."""
+        try:
+            return await self.render(settings, has_contents=has_contents)
+        except InvalidRequest:
+            source, values = load_source(self._stack, self.source), name_references(settings.secret_variables)
+            return await trio.to_thread.run_sync(render, self._stack, source, settings, values)
+
+    def rely_on_inputs(self, call: Call, settings: StackSettings, version: int = 0) -> None:
+        """Limit a request that first deploys changed variables to the permissions of whoever wrote its inputs.
+
+        A git-deployed stack's variables can change without a deploy, so the specs that result from them have not passed
+        admission yet. `version` is the version of `settings`.
+        """
+        stack = self._stack
+        for name, number in ((STACK_LABEL, self._files_version), (SETTINGS_SECRET, version)):
+            if (row := find_secret(call.state, stack, name)) is not None and number in (0, *row.versions):
+                limit_to_author_permissions(call, row, stack, number)
+        for row in find_named_secrets(call.state, stack, settings):
+            limit_to_author_permissions(call, row, stack)
+
+    def is_outdated(self, settings: StackSettings) -> bool:
+        """Return whether the variables in `settings` may produce different specs than the stored source."""
+        secret = dict(reversed(settings.secret_variables))
+        is_rotated = any(secret.get(name, value) != value for name, value in self.source.revealed.items())
+        return is_rotated or self.source.variables != settings.file_variables
+
+    def names_new_databases(self, settings: StackSettings) -> bool:
+        """Return whether the loaded files use database variables that are new or changed since their deploy."""
+        new = {name for name, text in settings.database_variables.items() if self.source.variables.get(name) != text}
+        return self._files is not None and bool(select_referenced_variables(self._files, new))
+
+    async def read_with_old_and_new_variables(self, settings: StackSettings) -> Readings | None:
+        """Parse the files with their original variables and with those in `settings`, and compare the results.
+
+        Returns None if this node cannot parse the files.
+        """
+        if (original := await self.read_original(settings)) is None:
+            return None
+        present = await self._read(settings.file_variables, settings.secret_variables)
+        return compare_interpolations(original, present)
+
+    async def read_original(self, settings: StackSettings) -> InterpolatedProject | None:
+        """Parse the files with the variables that their deploy used, or return None if this node cannot.
+
+        `settings` supplies the secret values.
+        """
+        variables, revealed = self.source.variables, self.source.revealed
+        if not await self._load_files():
+            return None
+        secret = [
+            (name, value)
+            for name, value in settings.secret_variables
+            if name not in revealed and PREFIX in variables.get(name, "")
+        ]
+        try:
+            return await self._read(variables, [*revealed.items(), *secret])
+        except InvalidRequest:
+            # Clients may read files that they do not send. The caller warns that the variables take effect at the next
+            # deploy.
+            return None
+
+    async def _load_files(self) -> bool:
+        call, stack, version = self._call, self._stack, self._files_version
+        row = find_files_secret(call.state, stack)
+        if self._files is None and self.source.has_files and row is not None and version in (0, *row.versions):
+            self._files = await load_files(call, stack, version)
+            if self._files is not None and self.source.commit:
+                # Pipeline runs of version 0.7.0 stored the stack variables with the files.
+                own = {key: text for key, text in self._files.environment.items() if key not in self.source.variables}
+                self._files = replace(self._files, environment=own)
+            decrypted, _ = await separate_decrypted(call, stack, {}, self._files, [])
+            self._others = [*decrypted.items(), *list_other_secret_variables(call, stack)]
+        return self._files is not None
+
+    async def _read(self, variables: dict[str, str], secret_variables: Variables) -> InterpolatedProject:
+        key = (tuple(sorted(variables.items())), tuple(secret_variables))
+        if key not in self._readings:
+            assert self._files is not None
+            known = [*secret_variables, *self._others]
+            reading = await read_files(self._call, self._stack, self._files, variables, known)
+            # Replace decrypted values as a deploy does, so that the result matches the stored source.
+            values = name_references(known) if may_search(self._call, self._stack) else {}
+            decrypted = {name: value for name, value in values.items() if name.startswith(PREFIX + NAME_PREFIX)}
+            objects, _ = await trio.to_thread.run_sync(replace_values, reading.objects, decrypted)
+            self._readings[key] = replace(reading, objects=move_configs(objects, values.values()))
+        return self._readings[key]

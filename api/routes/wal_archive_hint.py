@@ -1,0 +1,49 @@
+"""Warns if a database's WAL archive is newer than the dump or base backup being restored."""
+
+from __future__ import annotations
+
+import structlog
+import trio
+
+from api.dispatch.call import Call
+from consensus.encoding.timestamp import format_utc
+from consensus.model.backup import BackupSpec
+from consensus.model.namespace import short
+from consensus.model.volume import Volume
+from consensus.queries.backups.recovery import format_archive_restore, mention_archive
+from consensus.queries.volumes.databases import list_readable_archives, list_volume_databases
+from runtime.databases.services import RANGES
+from runtime.volumes.backups.names import parse_name
+from runtime.volumes.results import VolumeError
+
+log = structlog.get_logger()
+
+_LISTING_TIMEOUT_S = 20.0
+"""Timeout for listing the archive. The restore does not need it, so a slow target must not delay it for long."""
+
+
+async def describe_newer_wal_archive(call: Call, volume: Volume, spec: BackupSpec, backup: str, node_id: str) -> str:
+    """Return a hint if node `node_id` finds archived commits that are newer than `backup`, or else "".
+
+    Call this before the restore, because afterwards the archive also contains the restored data.
+    """
+    state, name = call.state, parse_name(backup)
+    database = next(iter(list_volume_databases(state, volume.name)), None)
+    if name is None or spec.volume != volume.name or database is None or database.data is None:
+        return ""
+    if not list_readable_archives(state, database.data):
+        return ""
+    found = None
+    with trio.move_on_after(_LISTING_TIMEOUT_S):
+        try:
+            found = await call.deps.nodes.call(node_id, RANGES, database.app)
+        except VolumeError as error:
+            log.info("archive_not_listed", database=database.app, reason=str(error))
+    later = [each for each in (found.ranges if found else ()) if each.last_s > name.began_s]
+    meant = [each for each in later if each.is_latest] or [each for each in later if each.line == name.line]
+    if not meant:
+        return mention_archive(state, volume) if found is None or found.problems else ""
+    best = max(meant, key=lambda each: each.last_s)
+    until = f"{format_utc(best.last_s)[:19]}Z"
+    command = format_archive_restore(database.app, volume.namespace, to=until, history=best.history)
+    return f"The WAL archive of database {short(database.app)} reaches further, to {until}: `{command}` restores that."

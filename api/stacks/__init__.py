@@ -1,0 +1,23 @@
+"""Operations on stacks: deploys, rollbacks, settings, adoption and installation from the catalog.
+
+A stack is a set of apps, volumes, secrets and configs in one namespace. `api/formats` parses its files, and
+`api/deploy_engine` plans and commits the resulting changes.
+
+adoption/               adoption of a running docker compose project as a stack, with its data
+catalog/                the app catalog: Coolify and Dokploy templates, read as compose projects and deployed as
+                        ordinary stacks
+settings/               stack settings: the variables, domains and service fields that users set outside the stack's
+                        files
+build_references.py     substitutes the values of a stack's secret variables into an image build request
+build_secret_values.py  extra values for build secrets: passwords of a stack's added databases, and a digest for the
+                        build cache
+build_settings.py       validates a change to a stack's build settings, and tells the user when it will take effect
+deploy_steps.py         the steps of an atomic stack deploy that run after its submission: start, finish and roll back
+deploying.py            deploys a compose project as a stack
+host_path_warnings.py   warnings about host paths that a stack's services mount
+one_off.py              prepares a one-off container of a compose project's service, as `docker compose run` does
+project_collisions.py   keeps apart different compose projects that are accidentally deployed to the same stack
+rollbacks.py            rolls back a stack and its stored files, to its checkpoint or to a deploy in its history
+shared_volumes.py       warns about volumes with the same `name:`, which docker compose projects share but stacks do not
+undo.py                 undoes the last change to a stack's code or settings by rolling back to the preceding deploy
+"""

@@ -1,0 +1,102 @@
+"""Finds the data that a docker compose project shares with other containers, before a stack adopts it. Pure.
+
+Copying shared data would split it: the other containers would keep reading or writing the old files. A shared folder is
+therefore used in place, as a hostpath volume that later deploys keep. A shared Docker volume makes the adoption fail,
+since `docker compose down --volumes` and `docker volume prune` would delete the stack's data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
+
+from msgspec import Struct
+
+from runtime.adoption.inventory import ProjectSurvey, overlaps
+from runtime.engine.base import Mount
+
+
+class PathUse(Struct, frozen=True):
+    """A mount of a resolved host path by a container or a stack.
+
+    `is_own` is true if the adopted project itself mounts the path, from outside its directory.
+    """
+
+    user: str
+    path: str
+    writes: bool
+    is_own: bool = False
+
+
+def list_uses(survey: ProjectSurvey, host_paths: Mapping[str, str]) -> list[PathUse]:
+    """List the mounts that may overlap the project's data. Stopped containers count, as a timer may start them.
+
+    `host_paths` maps each path that another stack mounts to that stack, which covers stacks that have no containers.
+    """
+    uses = [
+        PathUse(
+            f"stack {each.stack}" if each.stack else f"container {each.name}",
+            survey.locate(mount.source),
+            not mount.read_only,
+        )
+        for each in survey.neighbours
+        for mount in each.mounts
+    ]
+    uses += [
+        PathUse(f"container {each.name}", survey.locate(mount.source), not mount.read_only, is_own=True)
+        for each in survey.containers
+        for mount in each.mounts
+        if mount.kind == "bind" and each.directory and not PurePosixPath(mount.source).is_relative_to(each.directory)
+    ]
+    known = {(each.user, each.path) for each in uses}
+    of_stacks = (PathUse(f"stack {stack}", survey.locate(path), True) for path, stack in host_paths.items())
+    return [*uses, *(each for each in of_stacks if (each.user, each.path) not in known)]
+
+
+def map_shared_paths(survey: ProjectSurvey, uses: Sequence[PathUse]) -> dict[str, list[str]]:
+    """Return the sources of the project's bind mounts that must stay in place, each with its other users."""
+    binds = [mount for each in survey.containers for mount in each.mounts if mount.kind == "bind"]
+    written = [survey.locate(mount.source) for mount in binds if not mount.read_only]
+    shared: dict[str, set[str]] = {}
+    for mount in binds:
+        path = survey.locate(mount.source)
+        is_written = any(overlaps(path, each) for each in written)
+        # If no container writes the files, a monitor or backup that reads a parent directory does not count as sharing.
+        near = (each for each in uses if is_written or each.writes or PurePosixPath(each.path).is_relative_to(path))
+        above = set(map(str, PurePosixPath(path).parents))
+        if users := {each.user for each in near if (each.path in above if each.is_own else overlaps(path, each.path))}:
+            shared[mount.source] = users
+        if users := set(_list_linked_users(survey, mount)):
+            shared[mount.source] = shared.get(mount.source, set()) | users
+    # The project's other mounts of the same files must stay in place too.
+    while more := {
+        mount.source: users
+        for mount in binds
+        for source, users in shared.items()
+        if mount.source not in shared and overlaps(survey.locate(mount.source), survey.locate(source))
+    }:
+        shared |= more
+    return {source: sorted(users) for source, users in sorted(shared.items())}
+
+
+def _list_linked_users(survey: ProjectSurvey, mount: Mount) -> Iterator[str]:
+    """Yield the project's containers that reach the files of `mount` by another path, through a symbolic link."""
+    for each in survey.containers:
+        for other in each.mounts:
+            is_same = overlaps(survey.locate(mount.source), survey.locate(other.source))
+            is_linked = other.kind == "bind" and is_same and not overlaps(mount.source, other.source)
+            if is_linked and not (mount.read_only and other.read_only):
+                yield f"container {each.name}"
+
+
+def list_volume_users(survey: ProjectSurvey, uses: Sequence[PathUse], volume: str) -> Iterator[tuple[str, bool]]:
+    """Yield (user, is_direct) for each other user of a Docker volume.
+
+    `is_direct` is false if the user only mounts a parent directory of the volume.
+    """
+    path = PurePosixPath(survey.locate(volume))
+    # The files are in NAME/_data.
+    top = path.parent if path.parent.name == volume else path
+    for each in uses:
+        if overlaps(each.path, str(path)):
+            yield each.user, PurePosixPath(each.path).is_relative_to(top)

@@ -1,0 +1,48 @@
+"""Extra values for build secrets: passwords of a stack's added databases, and a digest for the build cache."""
+
+from __future__ import annotations
+
+import hmac
+
+import msgspec
+from msgspec.structs import replace
+
+from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.settings_store import load_settings
+from api.dispatch.call import Call
+from api.formats.compose.stored.stored_variables import open_secret
+from consensus.model.database_logins import name_reference, refer_to_password
+from consensus.model.secret_references import PREFIX
+from consensus.model.stack_build import SECRETS_ARGUMENT
+from runtime.engine.image_build import BuildRequest
+
+_NO_PASSWORD = b"not-created-yet"
+"""Placeholder password for a database that does not exist yet.
+
+A preview's databases are created after its first build. No build can reach a database, so any password works.
+"""
+
+
+def list_build_passwords(call: Call, stack: str) -> list[tuple[str, str]]:
+    """Return the database passwords that the stack's build secrets refer to, as (variable name, value) pairs.
+
+    Raises ApiError.
+    """
+    settings = load_settings(call, stack)
+    texts = settings.build_secrets.values()
+    names = (name for name in settings.databases if any(refer_to_password(name) in text for text in texts))
+    found = ((name, open_secret(call, stack, mount_password(name).name) or _NO_PASSWORD) for name in names)
+    return [(name_reference(name).removeprefix(PREFIX), value.decode(errors="replace")) for name, value in found]
+
+
+def add_secrets_digest(request: BuildRequest, key: bytes) -> BuildRequest:
+    """Return the request with the digest of its secrets in `SECRETS_ARGUMENT`, if it has that argument.
+
+    The argument is visible in the image's history. The digest is an HMAC, so guessed secrets cannot be tested against
+    it without the cluster's `key`.
+    """
+    if SECRETS_ARGUMENT not in request.options.args:
+        return request
+    text = msgspec.json.encode(["build secrets", request.namespace, sorted(request.credentials.secrets.items())])
+    args = request.options.args | {SECRETS_ARGUMENT: hmac.digest(key, text, "sha256").hex()[:32]}
+    return replace(request, options=replace(request.options, args=args))

@@ -1,0 +1,75 @@
+"""Adapts the compose project of an app catalog template to its images, the cluster and the user's choices."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.deploy_engine.desired_state import DesiredObjects
+from api.http.errors import translate_refusal
+from api.stacks.catalog.images import Images
+from api.stacks.catalog.layout import Layout
+from api.stacks.catalog.model import TemplateInstallBody
+from api.stacks.catalog.mounts import correct_mounts, find_corrections, map_storage
+from api.stacks.catalog.ports import check_ports, choose_route_ports, list_published, remap_ports
+from api.stacks.catalog.protection import add_databases, add_volume_default, can_protect, has_replicas
+from api.stacks.catalog.records import Record
+from consensus.log.features import ADAPTED_TEMPLATES
+from consensus.outcomes import refuse_level
+from consensus.queries.volumes.volume_groups import count_pool_hosts
+from consensus.store.state import State
+
+
+def adapt(
+    state: State,
+    stack: str,
+    layout: Layout,
+    wanted: DesiredObjects,
+    *,
+    images: Images,
+    body: TemplateInstallBody,
+    record: Record,
+    is_new: bool,
+) -> Record:
+    """Adapt `layout` in place, and return `record` with the choices that later updates must repeat.
+
+    `wanted` holds the objects that `layout` describes. Data placement is decided only if the stack `is_new`, with no
+    apps and no volumes. Raises ApiError or BrokenTemplate.
+    """
+    # A node with an earlier version would drop the choices from the record, and undo them in its next update.
+    can_record = state.feature_level >= ADAPTED_TEMPLATES
+    if (body.ports or body.durable_responses) and not can_record:
+        raise translate_refusal(refuse_level(state.feature_level, ADAPTED_TEMPLATES))
+    check_ports(body.ports, list_published(layout))
+    protect = record.protect if body.protect is None else body.protect
+    protect = (can_protect(state, stack) or None) if protect is None else protect
+    exposed = {name: ports for name, app in wanted.apps.items() if (ports := images.facts[app.image].ports)}
+    guessed = {each.service.lower() for each in layout.guesses}
+    exposed = {name: ports for name, ports in (record.exposed | exposed).items() if name in guessed}
+    record = replace(record, protect=protect, ports=record.ports | body.ports, exposed=exposed)
+    if body.durable_responses is not None:
+        record = replace(record, durable_responses=body.durable_responses)
+    storage = map_storage(wanted, images.facts)
+    if is_new and can_record:
+        pooled = count_pool_hosts(state, stack) > 0 and (protect is not False or body.backups is not None)
+        record = replace(record, pooled=pooled, mounts=find_corrections(storage))
+
+    remap_ports(layout, record.ports)
+    choose_route_ports(layout, record.exposed)
+    layout.warnings += correct_mounts(layout, record.mounts)
+    if record.durable_responses is not None:
+        layout.get_extension()["durable_responses"] = "true" if record.durable_responses else "false"
+    if record.pooled:
+        add_volume_default(layout, wanted, "pooled", "true")
+    if protect:
+        add_volume_default(layout, wanted, "copies", "2")
+    elif protect is False and record.pooled and not has_replicas(state, stack):
+        # Without an explicit count, the cluster would add replicas later. With one, a deploy would delete existing
+        # replicas.
+        add_volume_default(layout, wanted, "copies", "1")
+    # Do this even on a single node, so that a later replica is synchronous without a restart, and backups keep their
+    # format.
+    if protect or (protect is None and record.pooled):
+        in_volumes = (name for name, each in storage.items() if each.volume)
+        managed = (name for name, app in images.running.items() if app.database)
+        add_databases(layout, wanted, {*in_volumes, *record.mounts, *managed})
+    return record

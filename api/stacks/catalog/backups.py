@@ -1,0 +1,149 @@
+"""Plans the backup schedules for the volumes of an app catalog template, and describes them. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+import msgspec
+from msgspec import Struct
+
+from api.dispatch.batch import Operation
+from api.stacks.catalog.model import DEFAULT_KEEP, TemplateBackups
+from api.stacks.catalog.mounts import Storage
+from api.stacks.catalog.protection import PlannedVolume
+from api.views.backup import ScheduleBody, warn_of_retention
+from consensus.log.features import ADAPTED_TEMPLATES
+from consensus.model.backup import BackupSpec, DirectoryTarget, Dump
+from consensus.model.backup_policy import OFF
+from consensus.model.namespace import format_for_command, name_from, qualified
+from consensus.queries.backups.stack_backups import explain_suspension, get_schedule, get_stack_backup
+from consensus.store.state import State
+
+
+class BackupPlan(Struct):
+    """The planned backups. `operations` holds the requests that create missing schedules, keyed by title."""
+
+    operations: dict[str, Operation] = {}
+    sentences: list[str] = []
+    warnings: list[str] = []
+
+
+def plan_backups(
+    state: State,
+    stack: str,
+    volumes: Mapping[str, PlannedVolume],
+    storage: Mapping[str, Storage],
+    backups: TemplateBackups | None,
+) -> BackupPlan:
+    """Plan a backup schedule for each volume that has none, leaving existing schedules unchanged.
+
+    Retention deletes only a schedule's own backups.
+    """
+    plan, has_schedules = BackupPlan(), False
+    for name, volume in volumes.items():
+        schedules: list[BackupSpec | ScheduleBody]
+        schedules = [each.spec for each in state.list_backup_schedules(volume.policy.volume)]
+        if backups is not None and schedules:
+            plan.sentences.append(f"Volume {name} keeps the backup schedule that it has.")
+            plan.warnings += [
+                f"volume {name}: an install does not change the retention of its schedule; use `hivemind volume"
+                f" backup-schedule update {format_for_command(each.name, stack)}`"
+                for each in schedules
+                if backups.keep not in (None, each.keep)
+            ]
+        elif backups is not None:
+            body = ScheduleBody(
+                name=qualified(stack, name_from(f"{stack}-{name}")),
+                volume=qualified(stack, name),
+                schedule=backups.schedule,
+                target=backups.target,
+                passphrase=backups.passphrase,
+                keep=backups.keep or DEFAULT_KEEP,
+                dump=_choose_dump(name, volume, storage),
+                # A WAL archive requests its own first backup.
+                run_now=state.feature_level >= ADAPTED_TEMPLATES and not (volume.database and volume.is_pooled),
+            )
+            operation = Operation("POST", "/backup-schedules", msgspec.to_builtins(body))
+            plan.operations[f"backups of volume {name}"], schedules = operation, [body]
+            plan.warnings += [
+                f"{app}: it is not dumped, but backed up as files, because {each.server.why_no_dump}"
+                for app, each in storage.items()
+                if each.volume == name and each.server and each.server.why_no_dump
+            ]
+        has_schedules |= bool(schedules)
+        for each in schedules:
+            plan.sentences.append(_describe_schedule(name, volume, each))
+            plan.warnings += [*warn_of_retention(each, stack), *_warn_of_live_files(stack, name, volume, each)]
+    if backups is not None and not volumes:
+        plan.sentences.append("No backup schedule is created, because the template has no local volume.")
+    elif backups is not None and plan.operations:
+        if state.feature_level >= ADAPTED_TEMPLATES:
+            plan.sentences.append("The first backups start as soon as the services run.")
+        plan.sentences.append(
+            "Backups in a directory are lost with their node, unless the directory is mounted from another machine."
+            if isinstance(backups.target, DirectoryTarget)
+            else "A versioned bucket keeps deleted backups until a lifecycle rule removes noncurrent versions."
+        )
+    if sentence := _describe_policy(state, stack, volumes, has_schedules=has_schedules):
+        plan.sentences.append(sentence)
+    return plan
+
+
+def _describe_policy(state: State, stack: str, volumes: Collection[str], *, has_schedules: bool) -> str:
+    """Describe whether the cluster's backup policy covers the application.
+
+    Returns "" during an upgrade, when the cluster cannot have a policy yet.
+    """
+    if state.feature_level < ADAPTED_TEMPLATES:
+        return ""
+    schedule, reason = get_schedule(state, stack), explain_suspension(state)
+    if reason or schedule == OFF:
+        reason = reason or "its schedule is off: `hivemind backup set` changes that"
+        lack = " The volumes' own backups are taken separately, and lack the generated passwords and keys."
+        return f"No backup policy covers this application, because {reason}.{lack if has_schedules else ''}"
+    excluded = sorted(set(volumes).intersection(get_stack_backup(state, stack).settings.exclude))
+    return (
+        f"The cluster's backup policy covers this application ({schedule}): its settings, secrets and local volumes"
+        f"{' except ' + ', '.join(excluded) if excluded else ''}. `hivemind backup run {stack}` backs it up now."
+    )
+
+
+def _choose_dump(name: str, volume: PlannedVolume, storage: Mapping[str, Storage]) -> Dump | None:
+    """Return the dump settings for the volume's database, or None if a file backup is the right choice."""
+    if volume.database and volume.is_pooled:
+        return None
+    # Check long-running apps first: a one-time job may also mount the data, but has no server to dump from.
+    for app in sorted(volume.users, key=lambda app: volume.users[app].restart.policy != "always"):
+        found = storage[app]
+        # A dump also captures data that a wrong mount has left outside the volume.
+        if found.server and found.server.preset and name == (found.stray.name if found.stray else found.volume):
+            return Dump(app=app, preset=found.server.preset)
+    return None
+
+
+def _describe_schedule(name: str, volume: PlannedVolume, spec: BackupSpec | ScheduleBody) -> str:
+    if spec.suspended:
+        return f"A backup schedule of volume {name} is suspended."
+    if spec.dump is not None:
+        how = f"a dump of {spec.dump.app}"
+    elif volume.database and volume.is_pooled:
+        how = "base backups and the WAL, from which any second since the oldest backup can be restored"
+    else:
+        how = "its files, read from a snapshot" if volume.is_pooled else "its files"
+    limits = [f"beyond the newest {spec.keep.count}"] if spec.keep.count else []
+    limits += [f"older than {spec.keep.age} (except the newest 3)"] if spec.keep.age is not None else []
+    kept = f"Backups {' or '.join(limits)} are deleted." if limits else "All backups are kept."
+    return f"Volume {name} is backed up {spec.schedule}, as {how}. {kept}"
+
+
+def _warn_of_live_files(stack: str, name: str, volume: PlannedVolume, spec: BackupSpec | ScheduleBody) -> Iterator[str]:
+    if spec.dump is None and not volume.is_pooled:
+        advice = (
+            f"`hivemind volume update {format_for_command(name, stack)} --pooled` moves it there, with one restart"
+            if volume.can_be_pooled
+            else "`hivemind doctor` on its node says why there is no pool"
+        )
+        yield (
+            f"volume {name}: its backups may be inconsistent, because only volumes in the storage pool are read from a"
+            f" snapshot; {advice}"
+        )

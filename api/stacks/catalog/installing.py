@@ -1,0 +1,390 @@
+"""Plans and deploys an app catalog template as a stack."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+
+import trio
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from api.admission.host_access.data import STACK_RECORDS
+from api.deploy_engine.clones import adapt_to_clone
+from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.settings_store import load_settings
+from api.dispatch.call import Call
+from api.formats.compose.files import ComposeAnswer, ComposeFiles
+from api.formats.compose.stored.stored_files import load_files
+from api.formats.compose.stored.stored_variables import load_variables, plan_variables
+from api.formats.compose.translation import list_existing_objects, translate_stack
+from api.formats.helm.releases import VIEW_VALUES_PERMISSION
+from api.http.errors import ApiError, Conflict, InvalidRequest, translate, translate_refusal
+from api.specs.parallel_image_lookup import run_for_each
+from api.specs.stored_inputs import limit_to_author_permissions
+from api.stacks.catalog.adaptation import adapt
+from api.stacks.catalog.backups import plan_backups
+from api.stacks.catalog.checks import list_problems
+from api.stacks.catalog.images import Images
+from api.stacks.catalog.layout import BrokenTemplate, Layout
+from api.stacks.catalog.merging import describe_changes, merge_files
+from api.stacks.catalog.model import (
+    InstallationAnswer,
+    TemplateDetail,
+    TemplateInstallBody,
+    TemplateLogin,
+    TemplateStack,
+    TemplateStacksAnswer,
+)
+from api.stacks.catalog.mounts import map_storage, warn_of_moved_data, warn_of_storage
+from api.stacks.catalog.ports import has_taken_port, list_published, warn_of_old_ports
+from api.stacks.catalog.protection import (
+    describe_copies,
+    describe_losses,
+    describe_pool,
+    describe_unprotected,
+    plan_volumes,
+)
+from api.stacks.catalog.records import Record, load_record, mark_files, plan_record
+from api.stacks.catalog.requirements import list_logins, list_requirements
+from api.stacks.catalog.sources import Catalog, list_sources
+from api.stacks.catalog.templates import Template, list_templates
+from api.stacks.catalog.upgrading import find_newer_images
+from api.stacks.catalog.values import Values, is_within
+from api.stacks.deploying import StackBody, deploy_project
+from api.views.stack import has_members, list_stack_names
+from consensus.authorization.access import VIEW_ENV
+from consensus.log.features import CATALOG
+from consensus.model.expansion import TooLarge
+from consensus.model.http_route import WILDCARD, ascii_domain, valid_domain
+from consensus.model.namespace import name_from
+from consensus.model.secret_references import REFERENCE
+from consensus.outcomes import refuse_level
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+_INLINE_SOURCE = "folder"
+"""The source name of a template that was sent with the request."""
+
+
+class _Project(Struct, frozen=True):
+    """A parsed compose project, with the objects that it describes."""
+
+    read: ComposeAnswer
+    wanted: DesiredObjects
+
+
+async def describe_template(call: Call, template: Template) -> TemplateDetail:
+    source = next((each for each in list_sources(call) if each.name == template.item.source), None)
+    url, commit = ("", "") if source is None else (source.url, source.commit)
+    detail = TemplateDetail(**asdict(template.item), source_url=url, commit=commit, instructions=template.instructions)
+    stack = _name_stack(template)
+    values = Values(stack, "", call.now_s)
+    try:
+        layout, wanted = await trio.to_thread.run_sync(_render, call.state, template, values)
+    except InvalidRequest as error:
+        return replace(detail, problem=error.message.removeprefix(f"template {template.item.id}: "))
+    return replace(
+        detail,
+        problem="; ".join(map(str, wanted.refusals)),
+        needs_domain=bool(values.hosts) or values.can_use_domain,
+        variables=list(values.variables.values()),
+        images={name: app.image for name, app in wanted.apps.items()},
+        ports=list_published(layout),
+        wants=list_requirements(call.state, stack, wanted),
+    )
+
+
+async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
+    """Install or update a template with the user's permissions, or plan that in a dry run. Raises ApiError."""
+    if body.name is not None:
+        call.identity.authorise_in(VIEW_ENV, body.name)
+    if call.state.feature_level < CATALOG:
+        raise translate_refusal(refuse_level(call.state.feature_level, CATALOG))
+    template, stack, record = await _resolve_template(call, body)
+    # Check again after each await, because another user may write between two reads.
+    _rely_on_records(call, stack)
+    own = await _load_own_files(call, stack, record)
+    _rely_on_records(call, stack)
+    record = Record(template=template.item.id) if record is None else record.follow_rollback(own)
+    domain = record.domain if body.domain is None else _check_domain(body.domain)
+    stored, state = load_variables(call, stack), call.state
+    installed = record.describe_installed(own)
+    values = Values(
+        stack, domain, call.now_s, given=body.values, plain=record.values, secret=stored, installed=installed
+    )
+    try:
+        layout, upstream = await trio.to_thread.run_sync(_render, state, template, values)
+    except InvalidRequest as error:
+        raise InvalidRequest(error.message + await _suggest_other_sources(call, template)) from None
+    _check_values(body.values, values)
+    answer = InstallationAnswer(
+        name=stack, message="Nothing was changed", template=template.item, revision=template.revision
+    )
+    if missing := values.missing:
+        if body.dry_run:
+            return replace(answer, missing=missing)
+        fields = (each.name if each.name == "domain" else f"values.{each.name}" for each in missing)
+        raise InvalidRequest(f"{', '.join(fields)}: required by template {template.item.id}")
+
+    images, is_new = Images(call, stack), not _has_content(state, stack)
+    await images.read(upstream)
+    with _template_errors(template, BrokenTemplate):
+        record = await trio.to_thread.run_sync(
+            partial(adapt, state, stack, layout, upstream, images=images, body=body, record=record, is_new=is_new)
+        )
+    new = mark_files(await trio.to_thread.run_sync(layout.write), template.item.id)
+    files, notes, base = new, list(_warn_of_new_values(values, record, stored)), record.find_version(own)
+    if own is not None and base is not None:
+        files, conflicts = await trio.to_thread.run_sync(merge_files, base.files, own, new)
+        notes += conflicts
+    settings = load_settings(call, stack)
+    # A template value and the stack variable of the same name are one setting, so the newer replaces the other.
+    settings = replace(
+        settings, variables={key: each for key, each in settings.variables.items() if key not in body.values}
+    )
+    secret_values = {**values.secret, **dict(settings.secret_variables)}
+    project = await trio.to_thread.run_sync(
+        _read, state, stack, files, list_existing_objects(state, stack), settings.file_variables, secret_values
+    )
+    # Report only problems that are in both the template and the merged project, not those that the user fixed or added.
+    problems = await trio.to_thread.run_sync(list_problems, upstream, values, layout.hints)
+    left = set(await trio.to_thread.run_sync(list_problems, project.wanted, values, layout.hints))
+    notes += [*layout.warnings, *(each for each in problems if each in left)]
+    await images.read(project.wanted)
+    storage = await trio.to_thread.run_sync(map_storage, project.wanted, images.facts)
+    volumes = await trio.to_thread.run_sync(plan_volumes, state, stack, project.wanted, storage)
+    backups = plan_backups(state, stack, volumes, storage, body.backups)
+    notes += await trio.to_thread.run_sync(list, warn_of_moved_data(images.running, project.wanted, images.facts))
+    notes += [
+        *warn_of_storage(project.wanted, storage),
+        *warn_of_old_ports(project.wanted, body.ports),
+        *backups.warnings,
+    ]
+    changed = replace(record, template=template.item.id, domain=domain, values=values.plain)
+    more = {
+        **plan_variables(call, stack, values.secret),
+        **plan_record(call, stack, changed.add_version(template.revision, new)),
+        **backups.operations,
+    }
+    order = StackBody(
+        compose=project.read.compose,
+        source=project.read.source,
+        variables=settings.file_variables,
+        dry_run=body.dry_run,
+        stage=body.stage,
+        atomic=body.atomic,
+        timeout=body.timeout,
+    )
+    with _suggesting_ports(state, stack, project.wanted):
+        done = await deploy_project(
+            call,
+            stack,
+            order,
+            list(values.secret.items()),
+            more,
+            template=template.item.id,
+            settings=settings if body.values else None,
+        )
+    # In a dry run for a new stack, the generated values are discarded.
+    known = Values(stack, domain, call.now_s, secret=stored if body.dry_run else values.secret)
+    routes = [route for app in adapt_to_clone(state, stack, project.wanted).apps.values() for route in app.routes]
+    return replace(
+        answer,
+        message=answer.message if body.dry_run else "Template installed successfully",
+        addresses=sorted({each.address for each in routes}, key=lambda text: (f"//{domain}/" not in text, len(text))),
+        logins=list(_describe_logins(call, project.wanted, known, is_made=own is not None or not body.dry_run)),
+        instructions=template.instructions,
+        wants=list_requirements(state, stack, project.wanted),
+        protection=[
+            *describe_copies(volumes, may_get_copies=record.protect is None),
+            *describe_losses(project.wanted, volumes),
+            *describe_pool(state, volumes),
+            *backups.sentences,
+            *describe_unprotected(project.wanted, storage),
+        ],
+        diff="" if own is None else await trio.to_thread.run_sync(describe_changes, own, files),
+        objects=done.objects,
+        warnings=[*notes, *project.read.warnings, *done.warnings],
+        deferred=done.deferred,
+        checkpoint=done.checkpoint,
+        deploy=done.deploy,
+    )
+
+
+async def list_installed(call: Call, *, refresh: bool) -> TemplateStacksAnswer:
+    """List the stacks installed from templates that the user may deploy. `refresh` bypasses cached lookups."""
+    templates = await call.services.get_shared(Catalog).list_templates(call, fetches=False)
+    offered, stacks, warnings = {each.item.id: each for each in templates}, [], []
+    for name in filter(call.identity.reach(VIEW_ENV).holds, list_stack_names(call.state)):
+        try:
+            if (record := load_record(call, name)) is None:
+                continue
+            version, template = record.find_version(await load_files(call, name)), offered.get(record.template)
+        except ApiError as error:
+            warnings.append(f"stack {name}: {error.message}")
+            continue
+        is_outdated = None if template is None or version is None else version.revision != template.revision
+        domain = _find_domain(call.state, name, record)
+        stacks.append(TemplateStack(name=name, template=record.template, domain=domain, is_outdated=is_outdated))
+
+    async def add_images(index: int) -> None:
+        stack = stacks[index]
+        images, problems = await find_newer_images(call, stack.name, refresh=refresh)
+        stacks[index] = replace(stack, new_images=None if problems and not images else images)
+        warnings.extend(f"stack {stack.name}: {problem}" for problem in problems)
+
+    await run_for_each(add_images, range(len(stacks)))
+    return TemplateStacksAnswer(stacks, sorted(warnings))
+
+
+async def _resolve_template(call: Call, body: TemplateInstallBody) -> tuple[Template, str, Record | None]:
+    """Return the requested template, the stack's name, and the stack's record. Raises ApiError."""
+    if (body.template_files is None) == (body.template is None):
+        raise InvalidRequest("template: expected either the name of a template or `template_files`")
+    catalog = call.services.get_shared(Catalog)
+    if body.template_files is None:
+        template = await catalog.find_template(call, body.template or "")
+    else:
+        sent = await trio.to_thread.run_sync(list_templates, _INLINE_SOURCE, body.template_files)
+        if len(sent) != 1:
+            raise InvalidRequest(
+                f"template_files: expected one template, NAME.yaml or NAME/template.toml, got {len(sent)}"
+            )
+        template = sent[0]
+    stack = body.name or _name_stack(template)
+    call.identity.authorise_in(VIEW_ENV, stack)
+    record = load_record(call, stack)
+    if record is not None and record.template != template.item.id:
+        source, _, name = record.template.partition("/")
+        if body.template == name and source != _INLINE_SOURCE:
+            # Use the recorded source, since another source may have added a template with that name since.
+            template = await catalog.find_template(call, record.template)
+        elif name != template.item.name or _INLINE_SOURCE not in (source, template.item.source):
+            if _has_content(call.state, stack):
+                raise Conflict(f"name: stack {stack!r} or its data is from template {record.template}: choose another")
+            record = None
+    if body.revision not in (None, template.revision):
+        raise Conflict(f"revision: template {template.item.id} has changed since the plan")
+    return template, stack, record
+
+
+async def _suggest_other_sources(call: Call, template: Template) -> str:
+    """Return a hint that suggests same-named templates from other sources, or "" if there are none."""
+    known = (each.item for each in await call.services.get_shared(Catalog).list_templates(call, fetches=False))
+    others = [each.id for each in known if each.name == template.item.name and each != template.item]
+    return f"; try {' or '.join(others)}" if others else ""
+
+
+async def _load_own_files(call: Call, stack: str, record: Record | None) -> ComposeFiles | None:
+    """Return the stack's current files, or None if it does not exist.
+
+    Raises Conflict if an install must not change the stack.
+    """
+    if record is None and _has_content(call.state, stack):
+        raise Conflict(f"name: namespace {stack!r} has apps or volumes that are not from a template: choose another")
+    if find_stack_pipeline(call.state, stack) is not None:
+        raise Conflict(f"name: stack {stack!r} follows a repository, so change it there, or detach it first")
+    own = await load_files(call, stack)
+    if own is None and has_members(call.state, stack):
+        raise Conflict(f"name: the last deploy of stack {stack!r} came without its files, so its changes would be lost")
+    return own
+
+
+def _rely_on_records(call: Call, stack: str) -> None:
+    for name in STACK_RECORDS:
+        limit_to_author_permissions(call, find_secret(call.state, stack, name), stack)
+
+
+def _has_content(state: State, stack: str) -> bool:
+    return any(list_keys(state, table, stack) for table in ("apps", "volumes"))
+
+
+def _name_stack(template: Template) -> str:
+    return name_from(re.sub(r"[^a-z0-9_]+", "-", template.item.name.lower()))
+
+
+def _find_domain(state: State, stack: str, record: Record) -> str:
+    """Return the stack's domain, or "" for a clone that has its source's record but not its routes."""
+    served = (domain for key in list_keys(state, "apps", stack) for domain in state.apps[key].spec.domains)
+    return record.domain if stack not in state.clones or any(is_within(each, record.domain) for each in served) else ""
+
+
+def _check_domain(text: str) -> str:
+    try:
+        domain = valid_domain(ascii_domain(text))
+    except ValueError:
+        domain = WILDCARD
+    if domain.startswith(WILDCARD):
+        raise InvalidRequest(f"domain: expected one such as blog.example.com, without scheme and path, got {text!r}")
+    return domain
+
+
+def _check_values(given: Mapping[str, str], values: Values) -> None:
+    for name, value in given.items():
+        if name not in values.variables:
+            similar = difflib.get_close_matches(name, values.variables, 3)
+            hint = f"; similar ones are {', '.join(similar)}" if similar else ""
+            raise InvalidRequest(f"values.{name}: the template has no such variable{hint}")
+        if "\0" in value:
+            raise InvalidRequest(f"values.{name}: expected text without NUL")
+
+
+def _warn_of_new_values(values: Values, record: Record, stored: Mapping[str, str]) -> Iterator[str]:
+    before, after = {**record.values, **stored}, {**values.plain, **values.secret}
+    for name, variable in values.variables.items():
+        if variable.is_generated and name in before and before[name] != after[name]:
+            yield f"{name} changes, but a program that has stored it at its first start, as databases do, keeps the old"
+
+
+@contextmanager
+def _template_errors(template: Template, *kinds: type[Exception]) -> Iterator[None]:
+    """Re-raise errors of the given `kinds` as an InvalidRequest that names the template."""
+    try:
+        yield
+    except kinds as error:
+        raise InvalidRequest(f"template {template.item.id}: {str(error).removeprefix('file: ')}") from None
+
+
+@contextmanager
+def _suggesting_ports(state: State, stack: str, wanted: DesiredObjects) -> Iterator[None]:
+    try:
+        yield
+    except* Conflict as errors:
+        if not has_taken_port(state, stack, wanted):
+            raise
+        advice = "remap the ports that are taken with `ports`, as in `--port OLD=NEW`"
+        raise Conflict(f"{translate(errors).message}; {advice}") from None
+
+
+def _render(state: State, template: Template, values: Values) -> tuple[Layout, DesiredObjects]:
+    """Render the template's unmodified project. This blocks. Raises InvalidRequest."""
+    with _template_errors(template, BrokenTemplate, InvalidRequest, TooLarge):
+        layout = template.lay_out(values)
+        return layout, _read(state, values.stack, layout.write(), {}).wanted
+
+
+def _read(
+    state: State,
+    stack: str,
+    files: ComposeFiles,
+    present: Mapping[str, set[str]],
+    variables: Mapping[str, str] = {},
+    secret_values: Mapping[str, str] = {},
+) -> _Project:
+    from api.formats.compose.reading import read_project
+
+    read = read_project(stack, files, present, is_whole=True, stack_variables=variables)
+    return _Project(read, translate_stack(state, read.compose, stack, secret_values=secret_values))
+
+
+def _describe_logins(call: Call, wanted: DesiredObjects, known: Values, *, is_made: bool) -> Iterator[TemplateLogin]:
+    may_read = call.identity.reach(VIEW_VALUES_PERMISSION).holds(known.stack)
+    for service, name, text in list_logins(wanted):
+        value = known.reveal(text) if may_read else text
+        yield TemplateLogin(service, name, value if is_made and not REFERENCE.search(value) else None)

@@ -1,0 +1,230 @@
+"""The steps of an atomic stack deploy that run after its submission: start, finish and roll back.
+
+The leader decides when each step is due. Each step is one batch that ends with a command conditional on the deploy's
+current version, so a superseded deploy changes nothing. All steps raise ApiError on failure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+from typing import Any
+
+import trio
+from msgspec.structs import replace
+
+from api.auth.deploy_identity import identify_author, identify_recovery
+from api.auth.identity import Identity
+from api.deploy_engine.changes import DISMISS, PlannedChange, as_request, pins_to_request
+from api.deploy_engine.checkpoints import make_checkpoint, plan_checkpoint
+from api.deploy_engine.deploy_rows import MEMBER_KINDS, describe_changes, plan_rendering
+from api.deploy_engine.execution import execute
+from api.deploy_engine.restoring import omit_objects, plan_objects
+from api.deploy_engine.stages import FirstStage, Plan, plan_adoption_stage
+from api.deploy_engine.submission import plan_first_changes
+from api.dispatch.call import Call, Services
+from api.formats.compose.stored.stored_files import plan_restore_files
+from api.http.errors import Conflict
+from api.http.query import Query
+from api.stacks.rollbacks import add_deletions, prepare_rollback
+from api.stacks.settings.rollback import restore_all_settings, restore_settings
+from consensus.apply.stack_rollouts import find_target_spec
+from consensus.authorization.namespace_scope import EVERYWHERE
+from consensus.commands import AdvanceStackDeploy, AnyCommand
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
+from consensus.queries.apps import data_uses
+from consensus.queries.backups.restores import starts_from_restore
+from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row, is_migration
+from consensus.store.state import State
+
+
+async def start(services: Services, row: StackDeploy) -> None:
+    """Apply the first stage of a queued deploy."""
+    call = _make_call(services, row, identify_author(services.deps.replica.state, row, services.deps.now_s()))
+    if starts_from_restore(call.state, row):
+        await _start_after_restore(call, row)
+        return
+    if row.is_queued_rollback:
+        # This rollback has waited for the interrupted deploy's migration, so that migration cannot be run again.
+        await _return_to_checkpoint(call, row, StackDeployStatus.APPLYING)
+        return
+    plan = await trio.to_thread.run_sync(_plan_start, call.state, row, call.identity.reach(DISMISS).holds(row.stack))
+    if row.adoption is None:
+        now, first = await plan_first_changes(call, plan)
+    else:
+        first = plan_adoption_stage(plan)
+        now = await trio.to_thread.run_sync(plan.replan, first.wanted)
+    await _commit(call, row, plan, now, first, StackDeployStatus.APPLYING)
+
+
+async def _start_after_restore(call: Call, row: StackDeploy) -> None:
+    """Start a deploy that was queued behind a restore.
+
+    The restore has replaced all objects, secrets and files since the request, so all of them are deployed, not only the
+    ones that differed then.
+    """
+    state, stack = call.state, row.stack
+    objects = omit_objects(add_deletions(state, stack, row.objects), row.overridden)
+    # A deploy that recorded no settings keeps the domains and the added services from the restore.
+    settings = await (restore_all_settings if objects.settings_version else restore_settings)(call, stack, objects)
+    objects = settings.objects
+    apps = {name: spec and pins_to_request(state, spec) for name, spec in objects.apps.items()}
+    repeated = frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create"))
+    make_plan = partial(plan_objects, state, stack, replace(objects, apps=apps), pins=True, repeated=repeated)
+    plan = await trio.to_thread.run_sync(
+        partial(make_plan, unsized=row.unsized, completed=frozenset(objects.completed))
+    )
+    now, first = await plan_first_changes(call, plan)
+    record = partial(make_checkpoint, state, stack, now, first=first, is_of_run=bool(row.source.run_id), has_more=True)
+    checkpoint = await trio.to_thread.run_sync(record) if row.checkpoint else None
+    records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint and replace(checkpoint, id=row.checkpoint))]
+    applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
+    files = {**await plan_restore_files(call, stack, row.objects.files_version), **settings.operations}
+    records += plan_rendering(plan, first)
+    await execute(call, now, files, [*records, _make_advance_command(row, StackDeployStatus.APPLYING, plan, applied)])
+
+
+async def finish(services: Services, row: StackDeploy) -> None:
+    """Apply the last stage of a deploy: delete the old services, and move their ports and domains to the new ones."""
+    call = _make_call(services, row, identify_author(services.deps.replica.state, row, services.deps.now_s()))
+    plan = await trio.to_thread.run_sync(_plan_finish, call.state, row)
+    await _commit(call, row, plan, plan.changes, None, StackDeployStatus.FINISHING)
+
+
+async def roll_back(services: Services, row: StackDeploy) -> None:
+    """Restore the objects that this deploy, and any deploys that it superseded, replaced."""
+    call = _make_call(services, row, identify_recovery(services.deps.replica.state, row))
+    call.is_recovery = True
+    await _return_to_checkpoint(call, row, StackDeployStatus.ROLLING_BACK)
+
+
+async def _return_to_checkpoint(call: Call, row: StackDeploy, status: StackDeployStatus) -> None:
+    known = find_checkpoint(call.state, row)
+    if known is None:
+        raise Conflict("the previous version is no longer on record")
+    rollback = await prepare_rollback(call, known, [each.name for each in row.failures], row)
+    applied = await trio.to_thread.run_sync(describe_changes, rollback.plan.state, rollback.plan.changes)
+    step = _make_advance_command(row, status, rollback.plan, applied, rollback.warnings)
+    await execute(call, rollback.plan.changes, rollback.files, [rollback.record, *plan_rendering(rollback.plan), step])
+
+
+def _select_desired_objects(row: StackDeploy, changes: Iterable[ObjectChange]) -> ReplacedObjects:
+    """Return the desired state of the objects in `changes`, omitting objects that were changed manually."""
+    objects: dict[str, dict[str, Any]] = {field: {} for field in MEMBER_KINDS.values()}
+    for each in changes:
+        if (field := MEMBER_KINDS.get(each.kind)) is not None:
+            objects[field][each.name] = getattr(row.objects, field).get(each.name)
+    return omit_objects(replace(row.objects, **objects), row.overridden)
+
+
+def _plan_start(state: State, row: StackDeploy, dismisses: bool) -> Plan:
+    objects = _select_desired_objects(row, (each for each in row.changes if each.change != "none"))
+    # As in the request, mounts without a version get the newest one.
+    apps = {
+        name: spec and data_uses.map_data_mounts(spec, lambda _, mount: replace(mount, pinned=0))
+        for name, spec in objects.apps.items()
+    }
+    # Users scale a hung migration to zero to unblock the queued deploy, which must still run its own migration.
+    scaled = {
+        name
+        for name in row.scaled
+        if (app := find_row(state, "apps", row.stack, name)) and not is_migration(state, app)
+    }
+    for name in scaled & apps.keys():
+        if (spec := apps[name]) is not None:
+            apps[name] = replace(
+                spec, replicas=find_target_spec(state, find_row(state, "apps", row.stack, name)).replicas
+            )
+    return plan_objects(
+        state,
+        row.stack,
+        replace(objects, apps=apps),
+        dismisses=dismisses,
+        starts=row.source.kind not in ("rollback", "upgrade") and not row.source.settings,
+        restarts=frozenset(each.name for each in row.changes if each.change == "restart"),
+        repeated=frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create")),
+        unsized=set(row.unsized) - scaled,
+        completed=frozenset(objects.completed),
+    )
+
+
+def _plan_finish(state: State, row: StackDeploy) -> Plan:
+    deferred = [each for each in row.changes if each.is_deferred]
+    objects = _select_desired_objects(row, (each for each in deferred if each.change == "delete"))
+    apps = dict(objects.apps)
+    for name in (each.name for each in deferred if each.kind == "app" and each.change != "delete"):
+        wanted, app = row.objects.apps.get(name), find_row(state, "apps", row.stack, name)
+        if wanted is not None and app is not None:
+            # Only routes and ports are deferred, so manual changes to other fields are kept.
+            running = as_request(state, find_target_spec(state, app))
+            apps[name] = replace(running, routes=wanted.routes, ports=wanted.ports)
+    return plan_objects(state, row.stack, replace(objects, apps=apps), pins=True)
+
+
+async def _commit(
+    call: Call,
+    row: StackDeploy,
+    plan: Plan,
+    now: Sequence[PlannedChange],
+    first: FirstStage | None,
+    status: StackDeployStatus,
+) -> None:
+    state = plan.state
+    records: list[AnyCommand] = []
+    if (known := find_checkpoint(state, row)) is not None:
+        extend = partial(make_checkpoint, state, row.stack, now, first=first, is_of_run=known.is_of_run, extends=True)
+        records += plan_checkpoint(state, row.stack, await trio.to_thread.run_sync(extend))
+    applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
+    await execute(
+        call, now, {}, [*records, *plan_rendering(plan, first), _make_advance_command(row, status, plan, applied)]
+    )
+
+
+def _make_advance_command(
+    row: StackDeploy,
+    status: StackDeployStatus,
+    plan: Plan,
+    applied: tuple[ObjectChange, ...],
+    warnings: Sequence[str] = (),
+) -> AdvanceStackDeploy:
+    return AdvanceStackDeploy(
+        stack=row.stack,
+        number=row.number,
+        version=row.version,
+        status=status,
+        applied=applied,
+        warnings=tuple(warnings),
+        completed=tuple(sorted(plan.wanted.completed)),
+    )
+
+
+def _make_call(services: Services, row: StackDeploy, identity: Identity) -> Call:
+    return make_stack_call(services, row.stack, f"deploys/{row.number}", identity)
+
+
+def make_stack_call(services: Services, stack: str, subject: str, identity: Identity) -> Call:
+    """Build the synthetic API request under which a deploy step is admitted and audited.
+
+    `subject` is a path relative to the stack's path.
+    """
+    match = services.table.find("PUT", f"/stacks/{stack}")
+    assert match is not None
+
+    async def read_body() -> bytes:
+        return b""
+
+    return Call(
+        services=services,
+        route=match[0],
+        path=match[1],
+        target=f"/stacks/{stack}/{subject}",
+        address="",
+        query=Query([]),
+        headers={},
+        identity=identity,
+        names=None,
+        reach=EVERYWHERE,
+        still_allowed=lambda: True,
+        read_body=read_body,
+    )

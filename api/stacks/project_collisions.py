@@ -1,0 +1,42 @@
+"""Keeps apart different compose projects that are accidentally deployed to the same stack. Pure.
+
+For example, the projects in `shop/docker` and `wiki/docker` are both named after their folder. A project that has none
+of the stack's services gets a number, which is stored as a label on its apps and jobs. Its later deploys then also
+leave the other project's services alone. The first project has no such label.
+"""
+
+from __future__ import annotations
+
+from itertools import count
+
+from msgspec.structs import replace
+
+from api.deploy_engine.desired_state import PROJECT_LABEL, DesiredObjects
+from api.views.stack import LABEL
+from consensus.model.namespace import short
+from consensus.store.state import State
+from consensus.store.tables import list_labelled
+
+_KINDS = ("app", "job")
+
+
+def protect_other_projects(
+    state: State, stack: str, wanted: DesiredObjects, *, is_asked: bool
+) -> tuple[DesiredObjects, list[str]]:
+    """Add the project's label to `wanted`, and exempt other projects' services from pruning if `is_asked`.
+
+    Returns the updated objects and the names of the exempted services.
+    """
+    rows = [row for table in ("apps", "jobs") for row in list_labelled(state, table, stack, LABEL, stack)]
+    numbers = {short(row.name): row.spec.labels.get(PROJECT_LABEL, "") for row in rows}
+    known = {*wanted.apps, *wanted.jobs, *(name for kind, name in wanted.spared if kind in _KINDS)}
+    # Services added through settings belong to no project, and may predate the first one.
+    services = {} if wanted.settings is None else wanted.settings.services
+    numbers = {name: number for name, number in numbers.items() if name not in services or services[name].spec is None}
+    own = {number for name, number in numbers.items() if name in known}
+    if not own and numbers and is_asked:
+        own = {next(number for number in map(str, count(2)) if number not in numbers.values())}
+    strangers = sorted(name for name, number in numbers.items() if number not in own) if is_asked else []
+    if number := min(own, default=""):
+        wanted = wanted.add_labels({PROJECT_LABEL: number})
+    return replace(wanted, spared=wanted.spared | {(kind, name) for kind in _KINDS for name in strangers}), strangers

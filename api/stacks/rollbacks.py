@@ -1,0 +1,260 @@
+"""Rolls back a stack and its stored files, to its checkpoint or to a deploy in its history.
+
+The checkpoint records the objects that the last deploy replaced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.deploy_engine.checkpoints import capture_objects, list_names, make_id
+from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin, plan_rendering
+from api.deploy_engine.execution import Deployed, describe_object, dry_run_plan, execute
+from api.deploy_engine.layer_data import warn_of_layer_data
+from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
+from api.deploy_engine.restoring import keep_rotations, omit_objects, omit_stops, plan_rollback
+from api.deploy_engine.reverts import warn_of_lost_routes
+from api.deploy_engine.stages import Plan
+from api.deploy_engine.submission import Submission, awaits_restore, is_migrating, must_queue, submit
+from api.deploy_engine.successors import check_successors
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.formats.compose.stored.stored_files import plan_restore_files
+from api.http.errors import Conflict
+from api.resources.names import get_read_need
+from api.specs.stored_inputs import limit_to_author_permissions
+from api.stacks.settings.rollback import (
+    RestoredSettings,
+    restore_all_settings,
+    restore_settings,
+    revert_deploy_settings,
+)
+from api.views.stack import find_files_secret
+from consensus.apply.stack_objects import map_stopped
+from consensus.authorization.access import VIEW_ENV
+from consensus.commands import AnyCommand, SetStackCheckpoint
+from consensus.log.features import STACK_DEPLOYS, STORED_SOURCES
+from consensus.model.app_spec import HOOK_LABEL
+from consensus.model.namespace import short
+from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
+from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
+from consensus.queries.apps import data_uses
+from consensus.queries.security.delegates import has_node_privileges
+from consensus.queries.stacks.stack_deploys import find_row, list_deploys
+from consensus.queries.stacks.stack_drift import list_members
+from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.store.state import State
+
+
+class Rollback(Struct, frozen=True):
+    """A planned rollback of a stack to its checkpoint.
+
+    Attributes:
+        warnings: what the rollback cannot undo.
+        files: the operations that restore the earlier files and settings.
+        record: the command that stores the next checkpoint.
+    """
+
+    plan: Plan
+    warnings: list[str]
+    files: Mapping[str, Operation]
+    record: SetStackCheckpoint
+
+
+async def prepare_rollback(
+    call: Call, known: StackCheckpoint, failed: Sequence[str] | None, row: StackDeploy | None = None
+) -> Rollback:
+    """Plan a rollback to a checkpoint. Raises ApiError.
+
+    `failed` names the services that made the deploy fail, and is None if a user requests the rollback of a successful
+    deploy. `row` is the deploy in progress, if any. Manual changes made during that deploy are kept.
+    """
+    state, stack = call.state, known.stack
+    replaced = _add_last_successes(state, stack, known.before)
+    replaced = replaced if row is None else omit_objects(replaced, row.overridden)
+    deploys = (each for each in list_deploys(state, stack) if each.checkpoint == known.id)
+    if (undone := next(deploys, None) or find_current_deploy(state, stack)) is not None:
+        replaced = await trio.to_thread.run_sync(keep_rotations, state, stack, replaced, undone)
+    if is_by_person := failed is None or (row is not None and row.is_queued_rollback):
+        replaced = omit_stops(state, stack, replaced)
+    if failed is None:
+        settings = await restore_settings(call, stack, replaced)
+    elif is_by_person or state.feature_level < STORED_SOURCES or not isinstance(undone := row or undone, StackDeploy):
+        settings = await restore_all_settings(call, stack, replaced)
+    else:
+        settings = await revert_deploy_settings(call, replaced, undone)
+    plan, warnings = await trio.to_thread.run_sync(
+        partial(
+            plan_rollback,
+            state,
+            stack,
+            settings.objects,
+            is_requested=failed is None,
+            unsized=row.scaled if row else (),
+            secrets=settings.secrets,
+        )
+    )
+    if is_by_person:
+        check_successors(state, stack, plan.changes)
+    warnings += settings.warnings
+    if failed is None:
+        warnings += await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes))
+    before = capture_objects(state, stack, list_names(plan.changes)) if failed is None else known.earlier
+    checkpoint = None if before is None else StackCheckpoint(stack=stack, id=make_id(), before=before)
+    # A git-deployed stack records no failure here, since its status already shows the failed pipeline run.
+    if failed and not known.is_of_run:
+        secret = find_files_secret(state, stack)
+        failure = FailedDeploy(names=list(failed), began_at_s=0.0 if secret is None else secret.updated_at_s)
+        checkpoint = StackCheckpoint(stack=stack, id=make_id(), before=before or ReplacedObjects(), failure=failure)
+    files = await plan_restore_files(call, stack, known.before.files_version)
+    return Rollback(plan, warnings, {**files, **settings.operations}, SetStackCheckpoint(stack, checkpoint))
+
+
+def _add_last_successes(state: State, stack: str, before: ReplacedObjects) -> ReplacedObjects:
+    """Return the rollback target `before` with the last successful spec of each failed one-shot service.
+
+    One-shot services, such as migrations, run to completion. An earlier deploy may have left them failed.
+    """
+    row = state.stack_states.get(stack)
+    if row is None or row.baseline is None:
+        return before
+    unproven = set(row.baseline.completed).difference(before.completed)
+    names = sorted(name for name in unproven if name not in before.apps or before.apps[name] is not None)
+    apps = before.apps | {name: row.baseline.apps[name] for name in names}
+    # If the source kept the failed one-shots, a settings change would start their dependents without them.
+    rendering = row.baseline.rendering if names else before.rendering
+    return replace(before, apps=apps, completed=[*before.completed, *names], rendering=rendering)
+
+
+async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, failed: list[str] | None) -> Deployed | None:
+    """Roll the stack back to its checkpoint. Returns None if there is nothing to roll back. Raises ApiError."""
+    known = call.state.last_deploys.get(stack)
+    if (known is None or (known.is_spent and known.failure is not None)) and failed is None:
+        earlier = f"`hivemind stack history {stack}` lists the deploys for --to, and " * bool(
+            list_deploys(call.state, stack)
+        )
+        raise Conflict(
+            f"stack {stack!r} has no deploy to roll back; {earlier}`hivemind app rollback` rolls back a single service"
+        )
+    if known is not None and checkpoint not in (None, known.id):
+        raise Conflict(f"stack {stack!r} was deployed again meanwhile, so nothing is rolled back")
+    is_foreign = known is not None and call.identity.run is not None and not known.is_of_run
+    if known is None or is_foreign or (failed and not known.before.has_broken(failed)):
+        return None
+    rollback = await prepare_rollback(call, known, failed)
+    plan, row, record = rollback.plan, None, rollback.record
+    of_layers = await warn_of_layer_data(call, plan) if failed is None else []
+    if is_migrating(plan) or (failed is None and awaits_restore(plan)):
+        return replace(await _queue_rollback(call, known, plan), warnings=of_layers)
+    records: list[AnyCommand] = [record, *plan_rendering(plan)]
+    if plan.state.feature_level >= STACK_DEPLOYS:
+        row = make_row(plan, call.author, DeploySource(), mode="immediate", warnings=tuple(rollback.warnings))
+        # Only a requested rollback can be undone.
+        own = "" if record.checkpoint is None or failed is not None else record.checkpoint.id
+        records.append(plan_begin(plan, replace(row, source=DeploySource(kind="rollback"), checkpoint=own)))
+    call.is_recovery = failed is not None
+    done = await execute(call, plan.changes, rollback.files, records)
+    warnings = [*of_layers, *rollback.warnings, *done.warnings, *_warn_of_jobs(call, plan)]
+    return Deployed(done.objects, warnings, deploy=None if row is None else row.number)
+
+
+async def _queue_rollback(call: Call, known: StackCheckpoint, plan: Plan) -> Deployed:
+    """Queue the rollback for the leader, which plans it again once the running migration or restore ends."""
+    await dry_run_plan(call, plan.changes, applied=False)
+    row = make_row(plan, call.author, DeploySource(), mode="immediate", status=StackDeployStatus.QUEUED)
+    pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
+    row = replace(row, source=DeploySource(kind="rollback"), checkpoint=known.id)
+    await execute(call, [], {}, [plan_begin(plan, row, pending)])
+    return Deployed(list(map(describe_object, plan.changes)), [], deploy=row.number)
+
+
+class DeployRollback(Struct, frozen=True):
+    """A planned rollback to the earlier deploy `row`, including the operations that restore its files."""
+
+    row: StackDeploy
+    plan: Plan
+    settings: RestoredSettings
+    warnings: list[str]
+    files: Mapping[str, Operation]
+
+
+async def prepare_rollback_to_deploy(call: Call, row: StackDeploy, *, restores_added: bool = False) -> DeployRollback:
+    """Plan a rollback to a deploy in the stack's history. Raises ApiError.
+
+    For `restores_added`, see `choose_settings`.
+    """
+    state, stack = call.state, row.stack
+    call.identity.authorise_in(VIEW_ENV, stack)
+    rely_on_mounted_data(call, stack, row.objects)
+    objects = omit_stops(state, stack, add_deletions(state, stack, row.objects))
+    settings = await restore_settings(call, stack, objects, row, restores_added=restores_added)
+    plan, warnings = await trio.to_thread.run_sync(
+        partial(
+            plan_rollback,
+            state,
+            stack,
+            settings.objects,
+            is_requested=True,
+            # Like a deploy, this starts all services of a stopped stack.
+            unsized=set(row.unsized).difference(settings.sized, map_stopped(state, stack)),
+            secrets=settings.secrets,
+        )
+    )
+    if all(each.verb == "none" for each in plan.changes):
+        warnings.append(f"no service changes: they already have the images, specs and variables of deploy {row.number}")
+    warnings = [
+        *await warn_of_layer_data(call, plan),
+        *warnings,
+        *settings.warnings,
+        *await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes)),
+    ]
+    files = await plan_restore_files(call, stack, row.objects.files_version)
+    return DeployRollback(row, plan, settings, warnings, files)
+
+
+async def deploy_rollback(call: Call, rollback: DeployRollback, timeout_s: float, *, dry_run: bool = False) -> Deployed:
+    """Submit a rollback as an atomic deploy with the caller's permissions. Raises ApiError."""
+    row, plan, more = rollback.row, rollback.plan, {**rollback.files, **rollback.settings.operations}
+    source = DeploySource(kind="rollback", restores=row.number, commit=row.source.commit, template=row.source.template)
+    submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
+    if dry_run:
+        await dry_run_plan(call, plan.changes, more, applied=not must_queue(plan, submission))
+        done = Deployed(
+            list(map(describe_object, plan.changes)), [each.warning for each in plan.changes if each.warning]
+        )
+    else:
+        done = await submit(call, plan, submission, more)
+    return replace(done, warnings=[*rollback.warnings, *done.warnings, *_warn_of_jobs(call, plan)])
+
+
+def _warn_of_jobs(call: Call, plan: Plan) -> list[str]:
+    may_read = call.identity.reach(get_read_need("jobs")).holds
+    return list(map(str, warn_of_outdated_jobs(plan.state, plan.stack, plan.changes, may_read)))
+
+
+def add_deletions(state: State, stack: str, recorded: ReplacedObjects) -> ReplacedObjects:
+    """Return a deploy's recorded objects, marking objects added to the stack since then for deletion (None)."""
+    objects = {field: dict(getattr(recorded, field)) for field in MEMBER_KINDS.values()}
+    for kind, spec in list_members(state, stack):
+        if HOOK_LABEL not in spec.labels:
+            objects[MEMBER_KINDS[kind]].setdefault(short(spec.name), None)
+    return replace(recorded, **objects)
+
+
+def rely_on_mounted_data(call: Call, stack: str, objects: ReplacedObjects) -> None:
+    """Limit the request to the permissions of those who wrote the data that privileged services would mount.
+
+    Once a privileged service is deleted, any member can overwrite the secrets and config files that it mounted.
+    """
+    for spec in (*objects.apps.values(), *objects.jobs.values()):
+        for table in data_uses.FIELDS if spec is not None and has_node_privileges(call.state, spec) else ():
+            assert spec is not None
+            for mount in data_uses.list_data_mounts(spec, table):
+                data = find_row(call.state, table, stack, mount.name)
+                if data is not None and (mount.used_version or data.version) in data.versions:
+                    limit_to_author_permissions(call, data, stack, mount.used_version or 0)

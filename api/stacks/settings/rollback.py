@@ -1,0 +1,261 @@
+"""Decides which stack settings (variables, domains and service fields) a rollback restores or keeps."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+import trio
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from api.deploy_engine.added_databases import keep_database_images
+from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
+from api.deploy_engine.render.manual import keep_manual_changes, keep_versions
+from api.deploy_engine.render.settings import map_generated_secrets
+from api.deploy_engine.rendering import choose_hidden, complete_render, describe_render
+from api.deploy_engine.rollback_settings import (
+    choose_settings,
+    list_changed_settings,
+    list_changed_variables,
+    list_volume_mounts,
+)
+from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.settings_store import (
+    find_git_config,
+    load_deployed,
+    load_first,
+    load_settings,
+    load_version,
+    plan_settings,
+    rely_on_settings,
+)
+from api.deploy_engine.substitutions import mount_variable
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.formats.compose.stored.import_0_7 import import_target
+from api.formats.compose.stored.renderings import describe_running, load_rendering
+from api.formats.compose.stored.stored_files import load_files
+from api.formats.compose.stored.stored_stack import StoredStack
+from api.specs.secret_values import has_value
+from api.views.stack import find_files_secret
+from consensus.apply.manual_changes import list_changed_fields
+from consensus.log.features import STACK_SETTINGS, STORED_SOURCES
+from consensus.model.spec_merge import apply_changes, identify_route
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_rendering import Rendering, Unapplied
+from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, Variable
+from consensus.queries.security.authors import find_author_permissions
+from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_settings_version
+from consensus.store.state import State
+
+_NOT_STORED_WARNING = "the earlier settings are no longer stored, so today's are kept"
+
+
+class RestoredSettings(Struct, frozen=True):
+    """The objects that a rollback restores, and the operations that store their settings, keyed by title.
+
+    Attributes:
+        sized: the apps whose replica count comes from a setting, either now or in the rollback target.
+        settings: the settings that `operations` store for a user-requested rollback; None if the stack has no settings.
+        secrets: the generated secrets that are reset to the earlier values of their variables.
+        kept: the services added through settings that stay as they currently are.
+    """
+
+    objects: ReplacedObjects
+    operations: Mapping[str, Operation] = {}
+    warnings: list[str] = []
+    sized: frozenset[str] = frozenset()
+    settings: StackSettings | None = None
+    secrets: Mapping[str, ComposeContent] = {}
+    kept: frozenset[str] = frozenset()
+
+
+async def restore_settings(
+    call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None = None, *, restores_added: bool = False
+) -> RestoredSettings:
+    """Render the target of a user-requested rollback. Raises ApiError.
+
+    The target has the source, settings and manual changes of `objects`, except for the current settings that
+    `choose_settings` keeps. `row` is the target's deploy, if there is one.
+    """
+    if not _has_settings(call.state, stack):
+        return RestoredSettings(objects)
+    if (earlier := await _load_target_settings(call, stack, objects)) is None:
+        return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
+    today = keep_database_images(call.state, stack, load_deployed(call, stack))
+    rely_on_settings(call, stack, earlier, objects.settings_version)
+    rely_on_settings(call, stack, today)
+    target = objects.rendering or await import_target(call.follow_up(), stack, objects, row)
+    settings, kept = choose_settings(earlier, today, target.source, restores_added=restores_added)
+    previous = await load_rendering(call, stack)
+    stored = StoredStack(call.follow_up(), stack, target.source, objects.files_version)
+    rendered = await stored.describe(settings)
+    base = (await stored.describe(earlier)).objects
+    if rendered.deferred:
+        # The files may no longer be stored. The values that came from variables are then kept, as manual changes.
+        target = replace(target, apps=dict(base.apps), jobs=dict(base.jobs))
+    applied, own = target.apps | target.jobs, base.select(base.specs.keys() - earlier.added_services).specs
+    is_unadmitted = stored.is_outdated(earlier) and any(
+        list_changed_fields(applied.get(name, spec), spec) for name, spec in own.items()
+    )
+    if is_unadmitted or stored.names_new_databases(settings):
+        stored.rely_on_inputs(call, earlier, objects.settings_version)
+    specs = await complete_render(call, stack, replace(rendered.objects, notes=()))
+    # A kept worker cannot keep running the current code if the target lacks the service that it extends.
+    skipped = kept.intersection(specs.specs) | (earlier.added_services - settings.added_services)
+    objects = await trio.to_thread.run_sync(
+        _merge_target, call.state, stack, objects, (target, previous), specs, skipped
+    )
+    # An added service that no deploy has created yet stays unapplied.
+    absent = sorted(kept.intersection(specs.specs).difference(previous.apps, previous.jobs))
+    pending = Rendering(unapplied=tuple(Unapplied(kind="setting", service=name, name="spec") for name in absent))
+    rendering = describe_render(target.source, rendered, specs.select(specs.specs.keys() - absent), pending)
+    objects = replace(objects, rendering=rendering)
+    settings = choose_hidden(call.state, settings, specs)
+    changed = ", ".join(list_changed_variables(today, settings))
+    sized = {name for each in (today, settings) for name, own in each.services.items() if own.replicas is not None}
+    warnings = [f"the rollback changes these variables: {changed}"] * bool(changed)
+    warnings += map(str, rendered.unused)
+    operations, secrets = plan_settings(call, stack, settings), _restore_values(call, stack, objects, settings)
+    return RestoredSettings(objects, operations, warnings, frozenset(sized), settings, secrets, kept)
+
+
+async def restore_all_settings(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:
+    """Plan to restore exactly the settings of `objects`, which therefore need no rendering. Raises ApiError."""
+    state, version = call.state, objects.settings_version
+    if not _has_settings(state, stack) or find_secret(state, stack, SETTINGS_SECRET) is None:
+        return RestoredSettings(objects)
+    if (earlier := await _load_target_settings(call, stack, objects)) is None:
+        return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
+    failed = find_newest_deploy(state, stack)
+    if state.feature_level < STORED_SOURCES and not (failed and failed.source.settings):
+        # A failed deploy of files has changed no variable.
+        today = load_deployed(call, stack)
+        earlier = replace(earlier, variables=today.variables, variables_secret=today.variables_secret)
+    secrets = _restore_values(call, stack, objects, earlier)
+    return RestoredSettings(objects, _plan_version(call, stack, earlier, version), secrets=secrets)
+
+
+async def revert_deploy_settings(call: Call, objects: ReplacedObjects, failed: StackDeploy) -> RestoredSettings:
+    """Plan the settings for the automatic rollback of the deploy `failed` to `objects`. Raises ApiError.
+
+    Only the settings that this deploy changed are reverted. Settings from deploys that it superseded stay saved, but
+    are marked as unapplied.
+    """
+    stack, version = failed.stack, failed.previous_settings
+    if not _has_settings(call.state, stack):
+        return RestoredSettings(objects)
+    settings, operations = load_deployed(call, stack), {}
+    if version is not None:
+        before, after = (load_version(call, stack, each) for each in (version, failed.objects.settings_version))
+        if before is None or after is None:
+            return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
+        # A git-deployed stack's variables can change without a deploy. Keep such later changes.
+        fields = apply_changes(asdict(settings), asdict(after), asdict(before), lambda _, is_conflict: not is_conflict)
+        is_newest = failed.objects.settings_version == find_settings_version(call.state, stack)
+        settings = StackSettings(**fields)
+        operations = _plan_version(call, stack, settings, version if is_newest else 0)
+    earlier = await _load_target_settings(call, stack, objects)
+    kept = [Unapplied(kind="setting")] if earlier is None else list(list_changed_settings(earlier, settings))
+    if objects.rendering is not None:
+        unapplied = tuple(sorted({*objects.rendering.unapplied, *kept}))
+        objects = replace(objects, rendering=replace(objects.rendering, unapplied=unapplied))
+    names = ", ".join(f"{each.name} of {each.service}" if each.service else each.name for each in kept if each.name)
+    warnings = [f"these settings are kept, and take effect with the next deploy: {names}"] * bool(names)
+    return RestoredSettings(objects, operations, warnings, secrets=_restore_values(call, stack, objects, earlier))
+
+
+def _restore_values(
+    call: Call, stack: str, objects: ReplacedObjects, earlier: StackSettings | None
+) -> dict[str, ComposeContent]:
+    """Return the generated secrets that must be reset to their values in the `earlier` settings.
+
+    Apps return to their old secret versions anyway, but jobs, new services and manual updates use the newest version.
+    """
+    if earlier is None or call.state.feature_level < STORED_SOURCES:
+        return {}
+    frozen = {mount_variable(name).name for name in objects.rendering.source.frozen} if objects.rendering else ()
+    today = map_generated_secrets(load_deployed(call, stack))
+    return {
+        name: ComposeContent(content=value)
+        for name, value in map_generated_secrets(earlier).items()
+        if value != today.get(name) and name not in frozen
+        if (row := find_secret(call.state, stack, name)) is not None and not has_value(call, row, value.encode())
+    }
+
+
+def _has_settings(state: State, stack: str) -> bool:
+    has_store = find_secret(state, stack, SETTINGS_SECRET) is not None or find_git_config(state, stack) is not None
+    return has_store and state.feature_level >= STACK_SETTINGS and stack not in state.previews
+
+
+def _plan_version(call: Call, stack: str, settings: StackSettings, version: int) -> dict[str, Operation]:
+    """Return the operations that store the settings of `version` again, with the permissions of its author."""
+    row = find_secret(call.state, stack, SETTINGS_SECRET)
+    return plan_settings(
+        call, stack, settings, find_author_permissions(call.state, row, version) if row and version else None
+    )
+
+
+async def list_newer_variables(call: Call, stack: str, objects: ReplacedObjects) -> list[str]:
+    """Return the variables whose values have changed since the deploy of `objects`. Raises ApiError."""
+    earlier = await _load_target_settings(call, stack, objects)
+    return [] if earlier is None else list(list_changed_variables(load_settings(call, stack), earlier))
+
+
+async def _load_target_settings(call: Call, stack: str, objects: ReplacedObjects) -> StackSettings | None:
+    """Return the settings that `objects` were deployed with, or None if they are unknown."""
+    if call.state.feature_level < STACK_SETTINGS:
+        return None
+    if objects.settings_version or objects.rendering is not None:
+        return load_version(call, stack, objects.settings_version)
+    return await _reconstruct_initial_settings(call, stack, load_deployed(call, stack), objects)
+
+
+async def _reconstruct_initial_settings(
+    call: Call, stack: str, applied: StackSettings, objects: ReplacedObjects
+) -> StackSettings:
+    """Reconstruct the settings of a deploy that predates stored settings.
+
+    The only settings that existed then were the variables of a git-deployed stack.
+    """
+    variables, files_row = applied.first_git_variables, find_files_secret(call.state, stack)
+    if find_git_config(call.state, stack) and files_row is not None and objects.files_version in files_row.versions:
+        files = await load_files(call, stack, objects.files_version)
+        variables = {name: files.environment.get(name, text) if files else text for name, text in variables.items()}
+    first = load_first(call, stack)
+    return replace(first, variables=first.variables | {name: Variable(text) for name, text in variables.items()})
+
+
+def _merge_target(
+    state: State,
+    stack: str,
+    objects: ReplacedObjects,
+    renderings: tuple[Rendering, Rendering],
+    rendered: DesiredObjects,
+    skipped: Collection[str],
+) -> ReplacedObjects:
+    """Return `objects` with the rendered services, plus the manual changes from `objects` or else the live specs.
+
+    `renderings` holds the rendering of `objects` and that of the running stack. `skipped` names the services whose
+    entries in `objects` are ignored, because they stay added or removed as they currently are.
+    """
+    assert rendered.settings is not None
+    running, services = describe_running(state, stack), rendered.settings.services.items()
+    routes = {("routes", identify_route(route)) for _, each in services for route in each.routes}
+    volumes = {name: {one.path for one in list_volume_mounts(each)} for name, each in services}
+
+    def merge(field: str) -> dict[str, Any]:
+        specs = {name: spec for name, spec in getattr(objects, field).items() if name not in skipped}
+        for name, spec in getattr(rendered, field).items():
+            live = specs.get(name, getattr(running, field).get(name))
+            applied = getattr(renderings[name not in specs], field).get(name)
+            if live is not None and applied is not None:
+                merged = keep_manual_changes(spec, applied, live, routes.union(volumes.get(name, ())))
+                merged = keep_versions(merged, live)
+                specs |= {name: merged} if name in specs or merged != live else {}
+        return specs
+
+    return replace(objects, apps=merge("apps"), jobs=merge("jobs"))

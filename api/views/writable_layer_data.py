@@ -1,0 +1,98 @@
+"""Describes data that a stack's service has written outside its volumes, and how to preserve it.
+
+Such data is in the container's writable layer, and is lost when the container is replaced.
+"""
+
+from __future__ import annotations
+
+import itertools
+import posixpath
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+
+from msgspec import Struct
+
+from consensus.model.app import App
+from consensus.model.data_paths import is_within
+from consensus.model.namespace import short
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.volumes.data_transfers import has_several_replicas, list_mounted_paths
+from consensus.store.state import State
+from runtime.container_access import LayerData
+
+_DATABASE_FOLDER = "db-data"
+_MAX_NAME_LENGTH = 40
+
+
+class StackLayerData(Struct, frozen=True, kw_only=True):
+    """Databases and upload folders that are not on a volume, and would be deleted with a service's container.
+
+    Attributes:
+        paths: their paths in the container.
+        message: the warning, with the commands that preserve the data.
+    """
+
+    service: str
+    paths: list[str]
+    message: str
+
+
+def describe_layer_data(state: State, app: App, found: Sequence[LayerData]) -> StackLayerData:
+    name = short(app.name)
+    loss = f"{name} has {describe_data_paths(found)} outside a volume; the next deploy or restart deletes this data"
+    paths = [each.path for each in found]
+    return StackLayerData(service=name, paths=paths, message=f"{loss}. {advise_persisting_data(state, app, found)}")
+
+
+def describe_data_paths(found: Sequence[LayerData]) -> str:
+    return ", ".join(f"{'the database' if each.kind == 'database' else 'uploads in'} {each.path}" for each in found)
+
+
+def find_new_path(database: LayerData) -> str:
+    """Return a new path, in its own subfolder, for a database file that shares a folder with the app's code."""
+    folder, name = posixpath.split(database.path)
+    return posixpath.join(folder, _DATABASE_FOLDER, name)
+
+
+def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -> str:
+    """Return the steps that move the data onto volumes.
+
+    All volumes are added in a single `set` command, because that command replaces the container.
+    """
+    target, mounted = f"{short(app.name)} -n {app.spec.namespace}", list_mounted_paths(app.spec)
+    among_code = [each for each in found if not each.folder]
+    moves = {each.path: posixpath.dirname(find_new_path(each)) for each in among_code}
+    # Copying into a folder that already has a volume could overwrite the database that was saved there.
+    moves = {path: folder for path, folder in moves.items() if not any(is_within(folder, each) for each in mounted)}
+    folders = sorted({*filter(None, (each.folder for each in found)), *moves.values()})
+    folders = [each for each in folders if not any(is_within(each, other) for other in folders if other != each)]
+    steps, has_several = [], has_several_replicas(app)
+    if has_several:
+        steps.append("save each replica's files with `hivemind cp`, because only those of a single replica are copied")
+    elif moves:
+        copies = (
+            f"mkdir -p {shlex.quote(to)} && cp -Rp {shlex.quote(path)}* {shlex.quote(to)}" for path, to in moves.items()
+        )
+        steps.append(f"while nobody writes, run `hivemind exec {target} -- sh -c {shlex.quote(' && '.join(copies))}`")
+    if folders:
+        flags = " ".join(f"-v {shlex.quote(each)}" for each in _name_volumes(state, app.spec.namespace, folders))
+        steps.append(f"run `hivemind set {target} {flags}`{'' if has_several else ', which copies the files'}")
+    if among_code:
+        paths, code = ", ".join(map(find_new_path, among_code)), posixpath.dirname(among_code[0].path)
+        steps.append(f"change the app to open {paths} (a volume on {code} would hide new versions of the code)")
+    return f"To keep it, {'; then '.join(steps)}"
+
+
+def _name_volumes(state: State, stack: str, folders: Sequence[str]) -> Iterator[str]:
+    """Yield ``NAME:PATH`` for each folder, with an unused volume name.
+
+    The name must be unused because existing files are copied only into a new volume.
+    """
+    taken: set[str] = set()
+    for folder in folders:
+        stem = re.sub(r"[^a-z0-9]+", "-", posixpath.basename(folder).lower())[:_MAX_NAME_LENGTH].strip("-") or "data"
+        names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
+        name = next(each for each in names if each not in taken and find_row(state, "volumes", stack, each) is None)
+        taken.add(name)
+        yield f"{name}:{folder}"

@@ -1,0 +1,105 @@
+"""Finds new versions of secrets and configs that must be rolled out to an app automatically.
+
+A rollback is not undone automatically: only versions newer than those of the app's latest deployment count
+(`App.data_versions`). The password of a database created with `hivemind database add` is the exception, because its
+server accepts only the newest version.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.model.app import App
+from consensus.model.deployment import DeploymentStatus
+from consensus.model.mounts import DataMount
+from consensus.model.namespace import short
+from consensus.model.secret import Secret
+from consensus.model.versions import Versioned
+from consensus.queries.apps import data_uses
+from consensus.queries.stacks.database_passwords import find_following_server, is_outdated
+from consensus.queries.stacks.stack_deploys import is_down
+from consensus.queries.volumes.data_holds import is_held
+from consensus.store.state import State
+
+_RESOURCE_TYPES = {"secrets": "secret", "config_files": "config"}
+PASSWORD_ATTEMPTS = 3
+"""How many times the leader tries to deploy an app for one password. Each attempt restarts the server, so attempts are
+limited.
+"""
+
+
+class NewVersions(Struct, frozen=True):
+    """The new versions that are pending for an app.
+
+    `texts` describes them, as in ``secret db-password has version 3``. `since_s` is the Unix time of the latest one.
+    """
+
+    texts: list[str]
+    since_s: float
+
+
+def takes_newest(state: State, table: str, mount: DataMount) -> bool:
+    """Return whether a deployment would update the mount to the newest version."""
+    if (row := getattr(state, table).get(mount.name)) is None:
+        return False
+    return mount.version is None or 0 < mount.skipped < row.version
+
+
+def awaits_version(state: State, app: App, table: str, mount: DataMount) -> bool:
+    """Return whether the leader will automatically update one of the app's mounts to the newest version."""
+    if mount.on_change == "none" or not takes_newest(state, table, mount) or is_held(state, app.name):
+        return False
+    row = getattr(state, table)[mount.name]
+    if table == "secrets" and (server := find_following_server(state, row)) is not None:
+        # If the server cannot apply the new password, its clients keep the one that works.
+        return _awaits_password(state, app, row) and (
+            not is_outdated(server, row) or bool(server.rollout) or _awaits_password(state, server, row)
+        )
+    return bool(row.version > app.data_versions.get(f"{table}/{mount.name}", mount.pinned))
+
+
+def _awaits_password(state: State, app: App, secret: Secret) -> bool:
+    if not is_outdated(app, secret):
+        return False
+    reason = _describe("secrets", secret)
+    attempts = (each for each in state.list_deployments(app.name) if reason in each.reason.split(", "))
+    failures = sum(each.status.finished and each.status is not DeploymentStatus.COMPLETED for each in attempts)
+    return failures < PASSWORD_ATTEMPTS
+
+
+def waits_for_server(state: State, app: App) -> bool:
+    """Return whether deploying the app for a new database password must wait, because it would fail now.
+
+    A client waits until the server is running with the new password. A server whose attempt has failed waits until it
+    is running again, so that a lost node does not use up its attempts.
+    """
+    for mount in data_uses.list_data_mounts(app.spec, "secrets"):
+        secret = state.secrets.get(mount.name)
+        if secret is None or (server := find_following_server(state, secret)) is None:
+            continue
+        if not awaits_version(state, app, "secrets", mount):
+            continue
+        if server.name != app.name:
+            if is_outdated(server, secret) or is_down(state, server):
+                return True
+        elif app.data_versions.get(f"secrets/{secret.name}") == secret.version and is_down(state, app):
+            return True
+    return False
+
+
+def _describe(table: str, row: Versioned) -> str:
+    return f"{_RESOURCE_TYPES[table]} {short(row.name)} has version {row.version}"
+
+
+def find_new_versions(state: State, app: App) -> NewVersions | None:
+    """Return the new versions for which the leader will redeploy `app`, or None if there are none."""
+    texts: dict[str, None] = {}
+    since_s = 0.0
+    for table in _RESOURCE_TYPES:
+        rows = getattr(state, table)
+        for mount in data_uses.list_data_mounts(app.spec, table):
+            if awaits_version(state, app, table, mount):
+                row = rows[mount.name]
+                texts[_describe(table, row)] = None
+                since_s = max(since_s, row.updated_at_s)
+    return NewVersions(list(texts), since_s) if texts else None

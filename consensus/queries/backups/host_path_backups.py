@@ -1,0 +1,81 @@
+"""Determines which node holds each host path of a stack, and whether the stack's backups may read it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from consensus.model.backup_policy import StackBackup
+from consensus.model.backup_selection import split_choice
+from consensus.model.mounts import normalize_path
+from consensus.model.node import strip_id_suffix
+from consensus.queries.backups.restores import list_workloads
+from consensus.queries.security.owners import may_change_nodes
+from consensus.queries.volumes.copy_records import is_lost_or_removed, is_member
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+
+class NoHolder(Exception):
+    """The node that has a host path is ambiguous or unavailable. The message is meant for the user."""
+
+
+def map_mounted(state: State, stack: str) -> dict[str, set[str]]:
+    """Return the host paths of the stack's containers and volumes, with the nodes on which they are in use."""
+    nodes: dict[str, set[str]] = defaultdict(set)
+    for volume in (state.volumes[key] for key in list_keys(state, "volumes", stack)):
+        if volume.type == "hostpath" and volume.path:
+            nodes[normalize_path(volume.path)].update(filter(None, [volume.node_id]))
+            nodes[normalize_path(volume.path)].update(
+                each.node_id for each in state.list_volume_users(volume.name) if each.node_id
+            )
+    for spec in list_workloads(state, stack):
+        for path in spec.host_paths:
+            nodes[normalize_path(path)].update(each.node_id for each in state.list_app_tasks(spec.name) if each.node_id)
+    return dict(nodes)
+
+
+def find_holder(state: State, stack: str, choice: str, last: str = "") -> str:
+    """Return the node that holds the host path `choice`, given as ``/PATH`` or ``NODE:/PATH``.
+
+    `last` is the node that held the path at the previous backup. Raises NoHolder.
+    """
+    named, path = split_choice(choice)
+    members = [node for node in state.nodes.values() if is_member(state, node.id)]
+    if named:
+        found = [node.id for node in members if named in (node.id, strip_id_suffix(node.id))]
+        if not found:
+            raise NoHolder(f"there is no node {named[:80]!r}")
+    else:
+        found = (
+            sorted(map_mounted(state, stack).get(path, ()))
+            or [node.id for node in members if node.id == last]
+            or [node.id for node in members if any(normalize_path(k) == path and v for k, v in node.host_paths.items())]
+            or [node.id for node in members]
+        )
+    if len(found) != 1:
+        raise NoHolder(f"it may be on any of the nodes {', '.join(sorted(found)[:5])}: name one, as NODE:{path}")
+    if is_lost_or_removed(state, found[0]):
+        raise NoHolder(f"node {found[0]} is not available")
+    return found[0]
+
+
+def plan_host_paths(state: State, row: StackBackup, now_s: float) -> tuple[dict[str, str], dict[str, str]]:
+    """Return two maps by included host path: the node of each readable path, and the problem of each other path."""
+    homes, problems = dict[str, str](), dict[str, str]()
+    mounted = map_mounted(state, row.stack) if row.settings.include else {}
+    last = {} if row.last_good is None else row.last_good.report.host_paths
+    for choice in row.settings.include or ():
+        path = split_choice(choice)[1]
+        if path not in mounted:
+            problems[path] = f"the stack no longer mounts it: run `hivemind backup set {row.stack} --no-include {path}`"
+        elif not may_change_nodes(state, row.included_by, now_s):
+            problems[path] = (
+                "the user who included it no longer has permission nodes:update: an admin can run"
+                f" `hivemind backup set {row.stack} --include {choice}`"
+            )
+        else:
+            try:
+                homes[path] = find_holder(state, row.stack, choice, last.get(path, ""))
+            except NoHolder as error:
+                problems[path] = str(error)
+    return homes, problems

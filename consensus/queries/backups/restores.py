@@ -1,0 +1,272 @@
+"""Queries about stack restores: which containers they keep stopped, what they replace, and how to undo them.
+
+A restore fetches the data, stops the stack, and then replaces its volumes and specs in one step, the "swap".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL
+from consensus.model.backup_selection import overlaps
+from consensus.model.cluster_image import ClusterImage, ImageVersion
+from consensus.model.mounts import normalize_path
+from consensus.model.namespace import short
+from consensus.model.recovery_point import RecoveryPoint
+from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
+from consensus.model.stack_deploy import DeployAuthor, StackDeploy
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.namespaces import map_namespaces
+from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
+from consensus.store import lookups
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+_TRIAL_S = 86400.0
+
+
+def list_restores(state: State, stack: str) -> list[Restore]:
+    """Return the retained restores of a stack, the oldest first."""
+    rows = (state.restores[key] for key in state.get_members(lookups.RESTORES_BY_STACK, stack))
+    return sorted(rows, key=lambda row: row.number)
+
+
+def find_newest_restore(state: State, stack: str) -> Restore | None:
+    rows = list_restores(state, stack) if state.restores else []
+    return rows[-1] if rows else None
+
+
+def find_open_restore(state: State, stack: str) -> Restore | None:
+    row = find_newest_restore(state, stack)
+    return None if row is None or row.status.is_final else row
+
+
+def list_open_restores(state: State) -> list[Restore]:
+    return [state.restores[key] for key in state.find(lookups.RESTORES_BY_TRAIT, "open")]
+
+
+def explain_restoring(state: State, stack: str) -> str:
+    """Return an error message if a restore is keeping the stack stopped, otherwise ""."""
+    row = find_newest_restore(state, stack)
+    if row is None or not row.is_holding:
+        return ""
+    if not row.status.is_final:
+        return f"stack {stack!r} is being restored: wait for that, or cancel it with `hivemind backup undo {stack}`"
+    return (
+        f"stack {stack!r} stays stopped, because its data is incomplete: run `hivemind backup restore {stack}`, or"
+        f" give up the restore with `hivemind backup undo {stack}`"
+    )
+
+
+def starts_from_restore(state: State, deploy: StackDeploy) -> bool:
+    """Return whether a restore replaced the stack while the deploy was waiting for that restore."""
+    row = state.restores.get(make_restore_id(deploy.stack, deploy.follows_restore))
+    return row is not None and row.swapped_at_s is not None and row.swapped_at_s >= deploy.created_at_s
+
+
+def is_held(state: State, spec: WorkloadSpec) -> bool:
+    """Return whether a restore currently prevents the containers of `spec` from running."""
+    row = find_newest_restore(state, spec.namespace)
+    return row is not None and row.holds(short(spec.name))
+
+
+def is_task_held(state: State, task: Task) -> bool:
+    return bool(state.restores) and is_held(state, state.specs[task.app, task.revision])
+
+
+def is_closed(state: State, spec: WorkloadSpec) -> bool:
+    """Return whether a restore currently blocks an app's domains, or prevents a job's runs from starting."""
+    row = find_newest_restore(state, spec.namespace)
+    return row is not None and row.closes_domains and short(spec.name) not in row.spared
+
+
+def is_swapping(state: State, stack: str) -> bool:
+    row = find_newest_restore(state, stack)
+    return row is not None and row.is_swapping
+
+
+def find_volume_key(state: State, stack: str, name: str) -> str:
+    """Return the row key that a volume has, or will have once it is created."""
+    return find_or_make_key(map_namespaces(state, "volumes"), stack, name)
+
+
+def find_volume(state: State, stack: str, name: str) -> Volume | None:
+    return state.volumes.get(find_volume_key(state, stack, name))
+
+
+def has_data(state: State, volume: Volume | None) -> bool:
+    """Return whether the volume has data on a reachable node."""
+    copy = None if volume is None else find_live_copy(state, volume.name, volume.node_id)
+    return copy is not None and copy.status == "present" and not is_lost_or_removed(state, copy.node_id)
+
+
+def list_workloads(state: State, stack: str) -> Iterator[WorkloadSpec]:
+    for table in ("apps", "jobs"):
+        yield from (getattr(state, table)[key].spec for key in list_keys(state, table, stack))
+
+
+def list_removed(state: State, row: Restore) -> list[str]:
+    """Return the apps and jobs that the restore deletes: those added to its stack or Helm releases since the backup."""
+    if row.contents is None:
+        return []
+    wanted = row.contents.objects
+    owners = {(label, spec.labels.get(label)) for spec in wanted.workloads for label in (STACK_LABEL, RELEASE_LABEL)}
+    return [
+        name
+        for spec in list_workloads(state, row.stack)
+        if (name := short(spec.name)) not in wanted.apps and name not in wanted.jobs and HOOK_LABEL not in spec.labels
+        if name in row.removes or not owners.isdisjoint(spec.labels.items())
+    ]
+
+
+def list_spared(state: State, row: Restore) -> tuple[str, ...]:
+    """Return the apps and jobs of the namespace whose specs and data the restore does not replace."""
+    if row.contents is None:
+        return tuple(short(spec.name) for spec in list_workloads(state, row.stack) if is_finished(state, spec))
+    wanted, volumes = row.contents.objects, [find_volume_key(state, row.stack, each.name) for each in row.volumes]
+    touched = {*wanted.apps, *wanted.jobs, *list_removed(state, row)}
+    touched.update(short(task.app) for volume in volumes for task in state.list_volume_users(volume))
+
+    def is_spared(spec: WorkloadSpec) -> bool:
+        mounts = any(mount.may_refer_to(volume) for mount in spec.all_volumes for volume in volumes)
+        mounts |= any(overlaps(normalize_path(path), each.path) for path in spec.host_paths for each in row.paths)
+        return is_finished(state, spec) or not (mounts or short(spec.name) in touched)
+
+    return tuple(short(spec.name) for spec in list_workloads(state, row.stack) if is_spared(spec))
+
+
+def is_finished(state: State, spec: WorkloadSpec) -> bool:
+    """Return whether a standalone app has run to completion. A restore must not run its command again."""
+    if STACK_LABEL in spec.labels or spec.name not in state.apps or spec.name in state.specs_by_awaited_app:
+        return False
+    tasks = state.list_app_tasks(spec.name)
+    return bool(tasks) and all(task.has_completed for task in tasks)
+
+
+def list_held_tasks(state: State, row: Restore) -> list[Task]:
+    """Return the tasks that must end before the swap."""
+    owners = {spec.name for spec in list_workloads(state, row.stack) if short(spec.name) not in row.spared}
+    if row.contents is not None:
+        # An app that was just deleted, and that the restore creates again, may still have containers.
+        wanted = {spec.name for spec in row.contents.objects.workloads}.difference(row.spared)
+        owners.update(key for key, _ in state.find(lookups.IN_NAMESPACE["specs"], row.stack) if short(key) in wanted)
+    tasks = {task.id: task for owner in owners for task in state.list_app_tasks(owner)}
+    for each in row.volumes:
+        users = state.list_volume_users(find_volume_key(state, row.stack, each.name))
+        tasks |= {task.id: task for task in users if not task.has_completed}
+    return [task for _, task in sorted(tasks.items()) if not task.is_ended_attempt]
+
+
+def list_running_tasks(state: State, row: Restore) -> list[Task]:
+    """Return the tasks that must end before the swap and may still be writing.
+
+    Tasks on lost nodes are ignored, because those nodes hold only data that the swap replaces.
+    """
+    return [
+        task for task in list_held_tasks(state, row) if task.node_id and not is_lost_or_removed(state, task.node_id)
+    ]
+
+
+def is_serving(state: State, row: Restore) -> bool:
+    """Return whether a restore that has not yet stopped the stack would interrupt a serving replica."""
+    return any(map(state.serves, list_held_tasks(state, replace(row, spared=list_spared(state, row)))))
+
+
+def name_by_digest(image: ClusterImage, version: ImageVersion) -> str:
+    return f"{image.name.removesuffix(':')}@{version.digest}"
+
+
+def map_missing_images(state: State, row: Restore) -> dict[str, ImageVersion]:
+    """Return the images that the restore needs and the namespace lacks, keyed by digest-pinned name."""
+    images = () if row.contents is None else row.contents.objects.images
+    wanted = {name_by_digest(image, version): version for image in images for version in image.versions}
+    return {name: version for name, version in wanted.items() if state.find_held_image(name, row.stack) is None}
+
+
+def list_retained_digests(state: State, stack: str) -> Iterator[str]:
+    """Yield the digests of the images that a restore or its undo will need."""
+    for row in list_restores(state, stack):
+        for contents in filter(None, (row.contents, row.previous)):
+            yield from (version.digest for image in contents.objects.images for version in image.versions)
+
+
+def list_point_volumes(point: RecoveryPoint, *, replays_wal: bool = False) -> tuple[VolumeRestore, ...]:
+    return tuple(
+        VolumeRestore(
+            name=entry.name,
+            source="dump" if entry.dump else "archive",
+            size_bytes=entry.data.size_bytes,
+            app=entry.app,
+            replays_wal=replays_wal and bool(entry.app) and not entry.dump,
+        )
+        for entry in point.volumes
+        if not entry.host_path
+    )
+
+
+def find_undoable(state: State, stack: str) -> Restore | None:
+    """Return the last restore that changed the stack, if it still holds the previous objects, otherwise None."""
+    return next((row for row in reversed(list_restores(state, stack)) if row.previous is not None), None)
+
+
+def explain_no_undo(state: State, row: Restore) -> str:
+    """Return why a restore cannot be fully undone, or "" if it can."""
+    for each in row.volumes:
+        copy = state.kept_copies.get(each.kept_copy)
+        if each.awaits_load and not each.kept_copy:
+            return f"volume {each.name} had no data before"
+        if each.kept_copy and copy is None:
+            return f"the earlier data of volume {each.name} has expired, was deleted, or is in use again"
+        if copy is not None and (not copy.found or is_lost_or_removed(state, copy.node_id)):
+            return f"the earlier data of volume {each.name} is on node {copy.node_id}, which is unreachable"
+    for path in (each for each in row.paths if is_lost_or_removed(state, each.node_id)):
+        return f"the previous contents of {path.path} are on node {path.node_id}, which is unreachable"
+    return ""
+
+
+def make_undo(state: State, row: Restore, author: DeployAuthor | None) -> Restore:
+    """Return the restore that undoes `row`. Call it only if `explain_no_undo` returns ""."""
+    kept = {each.name: state.kept_copies[each.kept_copy] for each in row.volumes if each.kept_copy}
+    volumes = (
+        VolumeRestore(
+            name=name,
+            source="kept",
+            origin=copy.id,
+            node_id=copy.node_id,
+            engine_name=copy.engine_name,
+            is_fetched=True,
+        )
+        for name, copy in kept.items()
+    )
+    others = (each.name for each in row.volumes if each.name not in kept)
+    return Restore(
+        stack=row.stack,
+        kind="undo",
+        author=author,
+        source=RestoreSource(stack=row.stack, at_s=row.swapped_at_s or 0.0, undoes=row.number),
+        volumes=tuple(volumes),
+        contents=None if row.has_only_paths else row.previous,
+        paths=tuple(
+            # A path that was never applied may have no previous contents to check.
+            replace(each, origin=each.token, keeps=(), is_fetched=not each.is_applied, is_applied=False)
+            for each in row.paths
+        ),
+        has_only_paths=row.has_only_paths,
+        removes=row.created,
+        warnings=tuple(f"volume {name} had no data before, and keeps the restored data" for name in others),
+    )
+
+
+def may_prune(state: State, stack: str, now_s: float) -> bool:
+    """Return whether the stack's recovery points may be pruned.
+
+    They may not while a restore is reading one, or for a day after a restore, as a user may be trying several in turn.
+    """
+    if any(row.source.stack == stack and row.source.point for row in list_open_restores(state)):
+        return False
+    return not any(row.source.point and abs(now_s - row.created_at_s) < _TRIAL_S for row in list_restores(state, stack))

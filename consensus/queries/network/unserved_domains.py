@@ -1,0 +1,83 @@
+"""Finds domains saved in a stack's settings that none of its services serves, and suggests fixes."""
+
+from __future__ import annotations
+
+from shlex import quote
+
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.http_route import HttpRoute
+from consensus.model.namespace import short
+from consensus.model.stack_rendering import Rendering, Unapplied
+from consensus.queries.apps.dependencies import must_complete
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.stack_deploys import find_open_deploy, find_row, list_retained_specs
+from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.store import lookups
+from consensus.store.state import State
+
+_HTTP_PORT = 80
+
+
+def list_unserved_domains(state: State, stack: str) -> list[Unapplied]:
+    """Return the saved domains that could not be assigned to a service, or that a manual change removed."""
+    # A preview inherits its routes from the original stack's settings, which commands on the preview cannot change.
+    if (rendering := find_rendering(state, stack)) is None or stack in state.previews:
+        return []
+    found = {each for each in rendering.unapplied if each.kind == "domain"}
+    # A deploy in progress may not have added all its routes yet.
+    for name, spec in () if find_open_deploy(state, stack) else rendering.apps.items():
+        in_files = {route.key for route in base.routes} if (base := rendering.source.apps.get(name)) else set()
+        saved = (route for route in spec.routes if route.key not in in_files)
+        found.update(Unapplied(kind="domain", service=name, name=_name(route)) for route in saved)
+    apps = (state.apps[key] for key in state.get_members(lookups.APPS_BY_STACK, stack))
+    served = {_name(route) for app in apps for route in app.spec.routes} if found else set()
+    return sorted(each for each in found if each.name not in served)
+
+
+def explain_unserved_domain(state: State, stack: str, domain: Unapplied) -> str:
+    """Return why a saved domain is not served, with the commands that serve it or remove it."""
+    rendering, service = find_rendering(state, stack) or Rendering(), domain.service
+    own, subject = find_row(state, "apps", stack, service), f"the saved domain {domain.name} is not served"
+    if own is None and service in rendering.apps:
+        return f"{subject}, because {service} was deleted manually; {name_deploy_command(state, stack)} restores it"
+    fixes = [f"`hivemind domain rm {quote(domain.name)} {service} -n {stack}` removes it"]
+    if (target := own or _choose_successor(state, stack, rendering)) is not None:
+        route, name = quote(domain.name + _choose_port(state, target.spec, domain)), short(target.name)
+        fixes.insert(0, f"`hivemind domain add {route} {name} -n {stack} --save` serves it from {name}")
+    cause = f"there is no service {service}" if own is None else f"it was removed from {service} manually"
+    return f"{subject}, because {cause}; {', or '.join(fixes)}"
+
+
+def name_deploy_command(state: State, stack: str) -> str:
+    """Return the command that deploys the stack's newest files with all its settings."""
+    if find_stack_pipeline(state, stack) is not None:
+        return f"`hivemind pipeline trigger {stack} -n {stack}`"
+    rendering = find_rendering(state, stack)
+    if rendering is not None and rendering.source.template:
+        return f"`hivemind catalog install {rendering.source.template} --name {stack}`"
+    return f"`hivemind stack deploy {stack}` in the project's directory"
+
+
+def _choose_successor(state: State, stack: str, rendering: Rendering) -> App | None:
+    """Return the app in the stack's files that most likely replaces a renamed app, or None."""
+    apps = [app for name in sorted(rendering.source.apps) if (app := find_row(state, "apps", stack, name))]
+    awaited = {each.app for app in apps for each in app.spec.depends_on}
+    stores = {app.name for app in apps if app.spec.database or (app.name in awaited and app.spec.all_volumes)}
+    servers = (app for app in apps if app.name not in stores and not must_complete(state, app))
+    return min(servers, key=lambda app: (-app.created_at_s, not app.spec.ports), default=None)
+
+
+def _choose_port(state: State, target: AppSpec, domain: Unapplied) -> str:
+    """Return the ``=PORT`` suffix for a route to `target`, or "" if `target` has exactly one port."""
+    ports = sorted({port.container_port for port in target.ports if port.protocol == "tcp"})
+    if len(ports) == 1:
+        return ""
+    specs = (spec for spec in list_retained_specs(state, target.namespace) if isinstance(spec, AppSpec))
+    earlier = [spec.port_of(route) for spec in specs for route in spec.routes if _name(route) == domain.name]
+    fitting = (port for port in reversed(earlier) if port is not None and (port in ports or not ports))
+    return f"={next(fitting, ports[0] if ports else _HTTP_PORT)}"
+
+
+def _name(route: HttpRoute) -> str:
+    return route.domain + ("" if route.path == "/" else route.path)

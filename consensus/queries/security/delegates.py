@@ -1,0 +1,206 @@
+"""Delegates: objects that act on a user's behalf without a request, and the permissions that they need.
+
+Examples are pipelines, scheduled jobs, backup schedules, image updates, alert receivers and log exports.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from msgspec import Struct
+
+from consensus.authorization.access import Access, RequiredPermission
+from consensus.model.app_spec import AppSpec
+from consensus.model.backup import BackupSpec, DirectoryTarget
+from consensus.model.host_access import is_delegated
+from consensus.model.job import JobSpec
+from consensus.model.namespace import short
+from consensus.model.ownership import DelegateKind, make_ownership_id
+from consensus.model.pipeline import Pipeline
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.backups.dumps import list_node_privileges
+from consensus.queries.namespaces import map_namespaces
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+EXPORTS = ("logging", "tracing")
+"""The settings sections that send data to an `endpoint`."""
+Needs = tuple[tuple[RequiredPermission, ...], ...]
+"""Permission requirements. Every inner tuple must be satisfied, by at least one of its elements."""
+
+
+class Delegate(Struct, frozen=True, kw_only=True):
+    """An object that acts on a user's behalf.
+
+    Attributes:
+        namespace: None if the object is cluster-wide.
+        resource: the object's name in events and alerts.
+        needs: the permissions that an equivalent API request would need.
+        is_exposed: whether the object takes code from outside the cluster or sends data out of it.
+        uses_power: whether the object currently runs or changes something that has node-level privileges.
+    """
+
+    kind: DelegateKind
+    key: str
+    namespace: str | None
+    resource: str
+    needs: Needs
+    is_exposed: bool = True
+    uses_power: bool = False
+
+    @property
+    def id(self) -> str:
+        return make_ownership_id(self.kind, self.key)
+
+    @property
+    def title(self) -> str:
+        """A display name, such as ``backup-schedule shop/nightly``."""
+        return f"{self.kind} {'' if self.namespace is None else f'{self.namespace}/'}{short(self.key)}"
+
+
+def _need_writes(*resources: str, access: Access = Access.OPERATE) -> Needs:
+    return (
+        tuple(
+            RequiredPermission(access, f"{resource}:{verb}") for resource in resources for verb in ("update", "create")
+        ),
+    )
+
+
+def has_node_privileges(state: State, spec: WorkloadSpec) -> bool:
+    """Return whether only users with node-level privileges may choose what the containers of `spec` run."""
+    return not is_delegated(spec) and bool(list_node_privileges(state, spec))
+
+
+def list_workloads(state: State, namespace: str) -> Iterator[AppSpec | JobSpec]:
+    for table in ("apps", "jobs"):
+        yield from (getattr(state, table)[key].spec for key in list_keys(state, table, namespace))
+
+
+def list_deployed(state: State, pipeline: Pipeline) -> Iterable[WorkloadSpec]:
+    """Return the specs that the runs of `pipeline` change."""
+    if pipeline.spec.stack_config is not None:
+        return list_workloads(state, pipeline.namespace)
+    app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
+    return () if app is None or pipeline.spec.deployment_config is None else (app.spec,)
+
+
+def find_acting_pipeline(state: State, key: str) -> Pipeline | None:
+    """Return the pipeline whose owner authorizes this pipeline: itself or, for a preview, the original stack's."""
+    pipeline = state.pipelines.get(key)
+    if pipeline is None or pipeline.preview_of is None:
+        return pipeline
+    return find_stack_pipeline(state, pipeline.preview_of.stack)
+
+
+def _describe_pipeline(state: State, key: str) -> Delegate | None:
+    if (pipeline := find_acting_pipeline(state, key)) is None:
+        return None
+    return Delegate(
+        kind="pipeline",
+        key=pipeline.name,
+        namespace=pipeline.namespace,
+        resource=f"pipeline/{pipeline.name}",
+        needs=_need_writes("apps"),
+        uses_power=any(has_node_privileges(state, spec) for spec in list_deployed(state, pipeline)),
+    )
+
+
+def _describe_job(state: State, key: str) -> Delegate | None:
+    job = state.jobs.get(key)
+    if job is None or job.spec.schedule is None:
+        return None
+    return Delegate(
+        kind="job",
+        key=key,
+        namespace=job.spec.namespace,
+        resource=f"job/{key}",
+        needs=_need_writes("jobs"),
+        is_exposed=False,
+        uses_power=has_node_privileges(state, job.spec),
+    )
+
+
+def _describe_backups(state: State, key: str) -> Delegate | None:
+    schedule = state.backup_schedules.get(key)
+    if schedule is None:
+        return None
+    runs_commands = () if schedule.spec.dump is None else ((RequiredPermission(Access.OPERATE, "containers:exec"),),)
+    return Delegate(
+        kind="backup-schedule",
+        key=key,
+        namespace=state.volumes[schedule.spec.volume].namespace,
+        resource=f"volume/{schedule.spec.volume}",
+        needs=((RequiredPermission(Access.OPERATE, "volumes:update"),), *runs_commands),
+        uses_power=_reaches_node(schedule.spec),
+    )
+
+
+def _reaches_node(spec: BackupSpec) -> bool:
+    """Return whether the backups use a node's directory or its own S3 credentials, or run privileged commands."""
+    if isinstance(spec.target, DirectoryTarget) or spec.target.access_key_id is None:
+        return True
+    return spec.approval is not None and bool(spec.approval.powers)
+
+
+def _describe_image_updates(state: State, key: str) -> Delegate | None:
+    app = state.apps.get(key)
+    return None if app is None else describe_image_updates(state, app.spec)
+
+
+def describe_image_updates(state: State, spec: AppSpec) -> Delegate | None:
+    """Return the delegate for the image updates that `spec` configures, or None if it has none."""
+    if spec.image_updates is None:
+        return None
+    rolls_out = spec.image_updates.mode == "auto"
+    return Delegate(
+        kind="image-updates",
+        key=spec.name,
+        namespace=spec.namespace,
+        resource=f"app/{spec.name}",
+        needs=_need_writes("apps", "deployments"),
+        is_exposed=rolls_out,
+        uses_power=rolls_out and has_node_privileges(state, spec),
+    )
+
+
+def _describe_receiver(state: State, key: str) -> Delegate | None:
+    if key not in state.alert_receivers:
+        return None
+    needs = _need_writes("alert-receivers", access=Access.ADMIN)
+    return Delegate(kind="alert-receiver", key=key, namespace=None, resource=f"alert-receiver/{key}", needs=needs)
+
+
+def _describe_export(state: State, key: str) -> Delegate | None:
+    endpoint = state.settings.get(f"{key}.endpoint")
+    if key not in EXPORTS or endpoint is None or not endpoint.value:
+        return None
+    needs = ((RequiredPermission(Access.ADMIN, "cluster:update"),),)
+    return Delegate(kind="export", key=key, namespace=None, resource=f"export/{key}", needs=needs)
+
+
+_KINDS: Mapping[DelegateKind, tuple[Callable[[State], Iterable[str]], Callable[[State, str], Delegate | None]]] = {
+    "pipeline": (lambda state: state.pipelines, _describe_pipeline),
+    "job": (lambda state: state.jobs, _describe_job),
+    "backup-schedule": (lambda state: state.backup_schedules, _describe_backups),
+    "image-updates": (lambda state: state.image_checks, _describe_image_updates),
+    "alert-receiver": (lambda state: state.alert_receivers, _describe_receiver),
+    "export": (lambda _: EXPORTS, _describe_export),
+}
+
+
+def find_delegate(state: State, kind: DelegateKind, key: str) -> Delegate | None:
+    """Return the delegate, or None if the object is missing or never acts automatically.
+
+    For a preview, the original stack's delegate is returned.
+    """
+    return _KINDS[kind][1](state, key)
+
+
+def list_delegates(state: State) -> Iterator[Delegate]:
+    """Yield all delegates, ordered by kind and key. Previews are represented by their original stacks."""
+    for list_candidates, describe in _KINDS.values():
+        for key in sorted(list_candidates(state)):
+            if (delegate := describe(state, key)) is not None and delegate.key == key:
+                yield delegate

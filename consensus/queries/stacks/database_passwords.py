@@ -1,0 +1,43 @@
+"""Queries for rotating the password of a database that was created with `hivemind database add`.
+
+They find the database server that a password secret belongs to, and the apps that still use an older password.
+"""
+
+from __future__ import annotations
+
+from consensus.log.features import DATABASE_PASSWORDS
+from consensus.model.added_database import applies_password, find_added_volume, name_password
+from consensus.model.app import App
+from consensus.model.namespace import short
+from consensus.model.secret import Secret
+from consensus.queries.apps import data_uses
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.store.state import State
+
+
+def find_server(state: State, secret: Secret) -> App | None:
+    """Return the database app whose password is stored in `secret`, or None for any other secret."""
+    name = short(secret.name).removesuffix(name_password(""))
+    app: App | None = find_row(state, "apps", secret.namespace, name) if name != short(secret.name) else None
+    return app if app is not None and find_added_volume(app.spec) is not None else None
+
+
+def find_following_server(state: State, secret: Secret) -> App | None:
+    """Return the database app if it automatically applies each new version of `secret`, otherwise None.
+
+    In that case, no client app may stay on an older version.
+    """
+    server = find_server(state, secret) if state.feature_level >= DATABASE_PASSWORDS else None
+    return server if server is not None and applies_password(server.spec) else None
+
+
+def is_outdated(app: App, secret: Secret) -> bool:
+    """Return whether the app's spec uses an outdated version of `secret`."""
+    mounts = (each for each in data_uses.list_data_mounts(app.spec, "secrets") if each.name == secret.name)
+    return any(0 < each.used_version < secret.version for each in mounts)
+
+
+def list_outdated_apps(state: State, secret: Secret) -> list[App]:
+    """Return the apps that use an outdated version of `secret`, sorted by name."""
+    apps = filter(None, map(state.apps.get, data_uses.list_users(state, "secrets", secret.name)))
+    return sorted((app for app in apps if is_outdated(app, secret)), key=lambda app: app.name)

@@ -1,0 +1,310 @@
+"""Mutual exclusion between long-running operations, such as backups, deploys, restores and drains.
+
+Each running operation holds claims on volumes, apps and nodes (`claims.py`). Before the state machine stops a task or
+switches a volume, it looks up that `Step` in the conflict table `RULES`, and the step runs, waits or is refused.
+Failover, fencing, cancellation, shutdown and the replacement of lost replicas are not steps, so they never wait.
+
+Waits must not form a cycle. A waiting step claims nothing for its next stage, and no step waits for an activity that
+waits for the step's current stage.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from msgspec import Struct
+
+from consensus.log.features import OPERATIONS
+from consensus.model.app import App
+from consensus.model.database import Database
+from consensus.model.deployment import Deployment, DeploymentStatus
+from consensus.model.namespace import short
+from consensus.model.operation import Activity, Operation, Step
+from consensus.model.restore import Restore
+from consensus.model.task import Task, TaskState
+from consensus.model.volume_group import VolumeGroup
+from consensus.queries.apps.stop_order import may_run
+from consensus.queries.backups import restores
+from consensus.queries.nodes.reboots import find_running_reboot
+from consensus.queries.stacks.claims import (
+    Claim,
+    Scope,
+    list_app_volumes,
+    list_claims,
+    list_migration_volumes,
+    list_node_stacks,
+    make_restore_scope,
+)
+from consensus.queries.stacks.stack_deploys import is_migration, list_replicas
+from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
+from consensus.queries.volumes.data_holds import is_held
+from consensus.queries.volumes.volume_groups import list_group_tasks, list_placed_users
+from consensus.queries.volumes.writers import awaits_end_of
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+class Rule(Struct, frozen=True):
+    """A row of the conflict table: the activities that a step waits for, and those during which it is refused.
+
+    The step runs concurrently with all other activities.
+    """
+
+    waits: tuple[Activity, ...] = ()
+    refused: tuple[Activity, ...] = ()
+
+
+_A = Activity
+_RESTORE = (_A.RESTORE_FETCH, _A.RESTORE_SWAP)
+_UPGRADE = (_A.UPGRADE_CHECK, _A.UPGRADE_CONVERSION)
+_IRREPLACEABLE = (*_UPGRADE, _A.DATA_HOLD)
+"""During these activities, a database's container must not be replaced."""
+_ONE_VOLUME = (_A.VOLUME_RESTORE, _A.POINT_RESTORE, _A.DUMP_LOAD)
+_DATA_WORK = (*_RESTORE, *_ONE_VOLUME, *_UPGRADE)
+_PARTIAL_DATA = (_A.RESTORE_SWAP, _A.RESTORE_INCOMPLETE, _A.DUMP_LOAD, _A.UPGRADE_CONVERSION)
+
+RULES: Mapping[Step, Rule] = {
+    Step.STACK_BACKUP: Rule(
+        (_A.DEPLOY, _A.HELM_CHANGE, _A.MIGRATION, _A.RESTORE_FETCH, _A.RESTORE_START, _A.UPGRADE_CHECK, *_PARTIAL_DATA)
+    ),
+    Step.VOLUME_BACKUP: Rule((*_PARTIAL_DATA, _A.MOVE)),
+    Step.DEPLOY: Rule((_A.MIGRATION, _A.RESTORE_FETCH, _A.RESTORE_START), (_A.RESTORE_SWAP, _A.RESTORE_INCOMPLETE)),
+    Step.SETTINGS_CHANGE: Rule(
+        (_A.MIGRATION,), (*_RESTORE, _A.RESTORE_START, _A.RESTORE_INCOMPLETE, _A.DEPLOY_PENDING)
+    ),
+    Step.ROLLOUT: Rule((_A.MIGRATION, _A.DUMP_LOAD), _IRREPLACEABLE),
+    Step.MIGRATION: Rule((_A.POINT_RESTORE, *_PARTIAL_DATA, _A.MOVE)),
+    Step.RESTORE: Rule((), (_A.DUMP_LOAD, *_IRREPLACEABLE)),
+    Step.RESTORE_STOP: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_ONE_VOLUME, *_IRREPLACEABLE, _A.MOVE)),
+    Step.VOLUME_RESTORE: Rule(
+        (_A.MIGRATION, *_RESTORE, _A.POINT_RESTORE, *_UPGRADE, _A.MOVE), (_A.VOLUME_RESTORE, _A.DUMP_LOAD, _A.DATA_HOLD)
+    ),
+    Step.UNDO: Rule(
+        (_A.MIGRATION, *_RESTORE, _A.VOLUME_RESTORE, _A.POINT_RESTORE, _A.MOVE), (_A.DUMP_LOAD, *_IRREPLACEABLE)
+    ),
+    Step.UPGRADE: Rule((*_RESTORE, _A.RESTORE_START, *_ONE_VOLUME, _A.MOVE), _IRREPLACEABLE),
+    Step.UPGRADE_CONVERSION: Rule((_A.MIGRATION, _A.MOVE, _A.DATA_HOLD)),
+    Step.MOVE: Rule((_A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD)),
+    Step.VOLUME_DELETE: Rule((), (*_DATA_WORK, _A.MOVE)),
+    Step.DRAIN: Rule((_A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD)),
+    Step.LEAVE: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD, _A.RESTORE_UNDOABLE)),
+    Step.DAEMON_RESTART: Rule((_A.HELM_CHANGE, *_DATA_WORK)),
+    Step.CLUSTER_MAINTENANCE: Rule((), (_A.REBOOT, _A.CLUSTER_UPGRADE)),
+}
+"""The conflict table. The table in the manual is generated from it with `python -m scripts.conflict_table`."""
+
+
+def list_conflicts(state: State, step: Step, stack: str, scope: Scope | None = None) -> Iterator[Claim]:
+    """Yield the claims that prevent a step from running now. Without `scope`, the step affects the whole namespace.
+
+    Below the feature level for this table, only `apply.legacy_conflicts` applies to commands. Backups and daemon
+    restarts wait at any level, because no command's result depends on that.
+    """
+    if state.feature_level < OPERATIONS and step not in (Step.STACK_BACKUP, Step.DAEMON_RESTART):
+        return
+    for claim in list_claims(state, stack, (*RULES[step].refused, *RULES[step].waits)):
+        if scope is None or scope.overlaps(claim.scope):
+            yield claim
+
+
+def find_conflict(state: State, step: Step, stack: str, scope: Scope | None = None) -> Claim | None:
+    return next(list_conflicts(state, step, stack, scope), None)
+
+
+def explain_refusal(state: State, step: Step, stack: str, scope: Scope | None = None) -> str:
+    """Return why a step is refused rather than queued, or "" if it is not refused."""
+    claims = list_claims(state, stack, RULES[step].refused) if state.feature_level >= OPERATIONS else ()
+    return next((each.explain_refusal() for each in claims if scope is None or scope.overlaps(each.scope)), "")
+
+
+def describe_wait(claim: Claim | None) -> str:
+    return "" if claim is None else f"waiting for {claim.describe()}"
+
+
+def find_volume_conflict(state: State, step: Step, volume: str) -> Claim | None:
+    return find_conflict(state, step, state.volumes[volume].namespace, Scope(volumes=frozenset([volume])))
+
+
+def list_node_conflicts(state: State, step: Step, node_id: str) -> list[Claim]:
+    """Return the claims of operations that need a node and so block `step`.
+
+    The list is empty for a lost node, because those operations cannot make progress there.
+    """
+    if is_lost_or_removed(state, node_id):
+        return []
+    scope = Scope(nodes=frozenset([node_id]))
+    claims = (each for stack in list_node_stacks(state, node_id) for each in list_conflicts(state, step, stack, scope))
+    return [each for each in claims if not _is_overridden(state, each, node_id)]
+
+
+def _is_overridden(state: State, claim: Claim, node_id: str) -> bool:
+    """Return whether a reboot with `--accept-gap` overrides a migration's claim, so a hung one cannot block it."""
+    run = find_running_reboot(state)
+    return claim.activity is Activity.MIGRATION and run is not None and run.accept_gap and run.step.node_id == node_id
+
+
+def find_operation_conflict(state: State, row: Operation) -> Claim | None:
+    return find_conflict(state, row.step, row.stack, make_operation_scope(row))
+
+
+def make_operation_scope(row: Operation) -> Scope | None:
+    return Scope(volumes=frozenset(filter(None, [row.volume]))) if row.stack else None
+
+
+def find_switch_conflict(state: State, step: Step, volume: str) -> Claim | None:
+    """Return the claim that prevents replacing a volume's data, or None.
+
+    There is no conflict if an operation has already waited for and acquired a claim to replace that data.
+    """
+    scope, stack = Scope(volumes=frozenset([volume])), state.volumes[volume].namespace
+    turns = (each for each in list_claims(state, stack, _ONE_VOLUME) if each.id in state.operations)
+    return None if any(scope.overlaps(each.scope) for each in turns) else find_conflict(state, step, stack, scope)
+
+
+def find_move_conflict(state: State, group: VolumeGroup) -> Claim | None:
+    """Return the claim that prevents a volume group's move from stopping its tasks, or None."""
+    if group.is_stopping or _is_move_urgent(state, group):
+        return None
+    claims = list_conflicts(state, Step.MOVE, group.namespace, Scope(volumes=frozenset(group.volumes)))
+    for claim in claims:
+        # The databases that load a restore's dumps cannot start until their volumes are in the pool.
+        is_awaited = claim.activity is Activity.RESTORE_SWAP and state.restores[claim.id].is_swapped
+        if not (_is_overridden(state, claim, group.writer) or (is_awaited and not list_placed_users(state, group))):
+            return claim
+    return None
+
+
+def _is_move_urgent(state: State, group: VolumeGroup) -> bool:
+    """Return whether a move is urgent, because the group's apps cannot run on its writer or are about to lose it."""
+    writer = state.nodes.get(group.writer)
+    if writer is None or writer.evacuated or (group.handover is not None and group.handover.reason == "shutdown"):
+        return True
+    if group.promotion is None or group.promotion.node_id != writer.id or list_placed_users(state, group):
+        return False
+    return any(task.wanted and task.is_unschedulable and not task.run for task in list_group_tasks(state, group))
+
+
+def find_restore_conflict(state: State, row: Restore) -> Claim | None:
+    """Return the claim that prevents a restore from stopping its stack, or None."""
+    if row.kind == "cluster":
+        return None
+    scope = make_restore_scope(state, row)
+    if not (claims := list(list_conflicts(state, Step.RESTORE_STOP, row.stack))):
+        return None
+    spared = frozenset(restores.list_spared(state, row))
+    apps = frozenset(spec.name for spec in restores.list_workloads(state, row.stack) if short(spec.name) not in spared)
+    touched = Scope(volumes=scope.volumes, apps=apps)
+    # A migration cannot finish without its data.
+    is_healing = row.lacks_data or any(_has_lost_data(state, key) for key in scope.volumes)
+    ignored: Collection[Activity] = (Activity.MIGRATION, Activity.HELM_CHANGE) if is_healing else ()
+    return next((each for each in claims if each.activity not in ignored and touched.overlaps(each.scope)), None)
+
+
+def _has_lost_data(state: State, key: str) -> bool:
+    if (volume := state.volumes.get(key)) is None or volume.node_id is None:
+        return False
+    copy = find_live_copy(state, key, volume.node_id)
+    return is_lost_or_removed(state, volume.node_id) or (copy is not None and copy.status == "missing")
+
+
+def find_rollout_conflict(state: State, rollout: Deployment) -> Claim | None:
+    """Return the claim that prevents a rollout from replacing replicas, or None.
+
+    A migration that was created with or after the rollout may be waiting for the new replicas, so it is ignored.
+    """
+    tasks = state.list_app_tasks(rollout.app)
+    if rollout.in_place or not any(task.node_id is not None and not task.status.state.terminal for task in tasks):
+        return None
+    volumes = list_app_volumes(state, rollout.app)
+    if not volumes and not is_migration(state, state.apps[rollout.app]):
+        return None
+    claims = list_conflicts(
+        state, Step.ROLLOUT, rollout.namespace, Scope(volumes=volumes, apps=frozenset([rollout.app]))
+    )
+    is_back = rollout.status is DeploymentStatus.ROLLING_BACK
+    began_s = rollout.step_at_s if is_back else rollout.started_at_s or rollout.created_at_s
+    return next((each for each in claims if each.activity is not Activity.MIGRATION or each.since_s < began_s), None)
+
+
+def find_rollback_conflict(state: State, app: App) -> Claim | None:
+    """Return the claim that prevents the app's rollback from stopping replicas, or None.
+
+    Failing replicas are replaced immediately.
+    """
+    rollout = state.find_deployment(app)
+    if rollout is None or rollout.status is not DeploymentStatus.ROLLING_BACK:
+        return None
+    newer = [task for task in state.list_app_tasks(app.name) if task.wanted and task.revision != app.revision]
+    return find_rollout_conflict(state, rollout) if newer and all(map(state.serves, newer)) else None
+
+
+def find_restart_conflict(state: State, app: App) -> Claim | None:
+    """Return the claim that prevents a restart from replacing replicas, or None.
+
+    Replicas that fail or lose their node are replaced immediately.
+    """
+    migrates = is_migration(state, app)
+    if not app.generation or not (migrates or app.spec.all_volumes):
+        return None
+    old = [task for task in list_replicas(state, app) if task.generation != app.generation]
+    if not old or not all(_may_await_restart(state, task, migrates) for task in old):
+        return None
+    scope = Scope(volumes=list_app_volumes(state, app.name), apps=frozenset([app.name]))
+    claims = list_conflicts(state, Step.ROLLOUT, app.spec.namespace, scope)
+    # A migration that is waiting for these replicas to end must not block their replacement.
+    return next((each for each in claims if not _awaits_end_of(state, each, old)), None)
+
+
+def _may_await_restart(state: State, task: Task, migrates: bool) -> bool:
+    if task.node_id is None or is_lost_or_removed(state, task.node_id) or state.nodes[task.node_id].evacuated:
+        return False
+    return task.status.state <= TaskState.RUNNING if migrates else state.serves(task)
+
+
+def _awaits_end_of(state: State, claim: Claim, tasks: list[Task]) -> bool:
+    return any(awaits_end_of(own, task) for own in state.list_app_tasks(claim.id) for task in tasks)
+
+
+def explain_upgrade_refusal(state: State, app: str) -> str:
+    """Return why a database upgrade or data hold forbids changing the app's spec or replicas, or ""."""
+    if app not in state.databases and not is_held(state, app):
+        return ""
+    stack = state.databases[app].namespace if app in state.databases else state.apps[app].spec.namespace
+    return explain_refusal(state, Step.ROLLOUT, stack, Scope(apps=frozenset([app])))
+
+
+def find_upgrade_conflict(state: State, database: Database, step: Step) -> Claim | None:
+    """Return the claim that blocks the check or conversion step of a database's major upgrade, or None."""
+    volumes = frozenset([] if database.data is None else [database.data.volume])
+    return find_conflict(state, step, database.namespace, Scope(volumes=volumes, apps=frozenset([database.app])))
+
+
+def is_migration_task(state: State, task: Task) -> bool:
+    """Return whether the task may migrate data: it is a migration, a hook, or a stack's job without a schedule."""
+    if not task.run:
+        return task.app in state.apps and is_migration(state, state.apps[task.app])
+    stack = state.specs[task.app, task.revision].namespace
+    return task.app in state.deployments or task.app in state.get_members(lookups.MIGRATION_JOBS, stack)
+
+
+def find_task_conflict(state: State, task: Task) -> Claim | None:
+    """Return the claim that prevents a migration or hook from being scheduled. Returns None for other tasks."""
+    stack = state.specs[task.app, task.revision].namespace
+    if not is_migration_task(state, task):
+        return None
+    if state.feature_level >= OPERATIONS and not task.run and _has_stopping_run(state, task.app):
+        return Claim(activity=Activity.MIGRATION, id=task.app, stack=stack, title="its previous run to stop")
+    if find_conflict(state, Step.MIGRATION, stack) is None:
+        return None
+    claims = list_conflicts(state, Step.MIGRATION, stack, Scope(volumes=list_migration_volumes(state, task)))
+    # A database that loads a restore's dump may depend on a one-shot, which the restore runs.
+    own = () if restores.is_task_held(state, task) else (Activity.RESTORE_SWAP, Activity.RESTORE_INCOMPLETE)
+    return next((each for each in claims if each.activity not in own), None)
+
+
+def _has_stopping_run(state: State, app: str) -> bool:
+    """Return whether a stopped run of the migration may still be working.
+
+    It keeps working during its grace period, and until its dependents have stopped.
+    """
+    return any(not task.wanted and may_run(state, task) for task in state.list_app_tasks(app))

@@ -1,0 +1,103 @@
+"""Lookups for a stack's deploys, and for the checkpoints, specs and settings that they refer to."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from consensus.log.features import STACK_SETTINGS
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.job import JobSpec
+from consensus.model.namespace import short
+from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
+from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_settings import SETTINGS_SECRET
+from consensus.model.task import Task
+from consensus.queries.apps.dependencies import must_complete
+from consensus.queries.namespaces import map_namespaces
+from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.store import lookups
+from consensus.store.names import find_key
+from consensus.store.state import State
+
+
+def list_deploys(state: State, stack: str) -> list[StackDeploy]:
+    """Return the retained deploys of a stack, the oldest first."""
+    rows = (state.stack_deploys[key] for key in state.get_members(lookups.DEPLOYS_BY_STACK, stack))
+    return sorted(rows, key=lambda row: row.number)
+
+
+def find_newest_deploy(state: State, stack: str) -> StackDeploy | None:
+    rows = list_deploys(state, stack)
+    return rows[-1] if rows else None
+
+
+def find_open_deploy(state: State, stack: str) -> StackDeploy | None:
+    keys = state.get_members(lookups.OPEN_DEPLOYS, stack)
+    return next((state.stack_deploys[key] for key in keys), None)
+
+
+def find_checkpoint(state: State, row: StackDeploy) -> StackCheckpoint | None:
+    """Return a deploy's rollback target, or None if it has none, as for a stack's first deploy."""
+    known = state.last_deploys.get(row.stack)
+    return known if known is not None and known.id == row.checkpoint else None
+
+
+def list_retained_objects(state: State, stack: str) -> Iterator[ReplacedObjects]:
+    for row in list_deploys(state, stack):
+        yield row.objects
+        if row.point is not None:
+            yield row.point.replaced
+    if (known := state.stack_states.get(stack)) is not None:
+        yield from filter(None, (known.current and known.current.objects, known.baseline))
+
+
+def list_retained_specs(state: State, stack: str) -> Iterator[AppSpec | JobSpec]:
+    """Yield the specs to which a stack can be rolled back. They refer to objects by name rather than by row key."""
+    for objects in list_retained_objects(state, stack):
+        yield from filter(None, objects.apps.values())
+        yield from filter(None, objects.jobs.values())
+        if objects.rendering is not None:
+            # A manual change may have replaced the image of the source.
+            source, deployed = objects.rendering.source, objects.apps | objects.jobs
+            for name, spec in (source.apps | source.jobs).items():
+                if (other := deployed.get(name)) is not None and other.pinned_image != spec.pinned_image:
+                    yield spec
+
+
+def find_row(state: State, table: str, stack: str, name: str) -> Any:
+    """Return the row of `table` called `name` in the stack's namespace, or None."""
+    key = find_key(map_namespaces(state, table), stack, name)
+    return None if key is None else getattr(state, table)[key]
+
+
+def find_settings_version(state: State, stack: str) -> int:
+    """Return the newest version of the stack's settings; 0 if it has none."""
+    row = find_row(state, "secrets", stack, SETTINGS_SECRET) if state.feature_level >= STACK_SETTINGS else None
+    return 0 if row is None else int(row.version)
+
+
+def list_replicas(state: State, app: App) -> list[Task]:
+    return [task for task in state.list_app_tasks(app.name) if task.wanted]
+
+
+def is_down(state: State, app: App) -> bool:
+    replicas = list_replicas(state, app)
+    return bool(replicas) and not any(task.serving or task.has_completed for task in replicas)
+
+
+def is_broken(state: State, app: App) -> bool:
+    """Return whether an app is down for a reason other than restarting its current deploy, as after a move."""
+    if not is_down(state, app):
+        return False
+    current = find_current_deploy(state, app.spec.namespace)
+    proven = None if current is None else current.objects.apps.get(short(app.name))
+    if proven is None or proven.pinned_image != app.spec.pinned_image:
+        return True
+    return any(task.failing or task.is_unschedulable for task in list_replicas(state, app))
+
+
+def is_migration(state: State, app: App) -> bool:
+    """Return whether the app is a data migration: a one-shot whose completion other apps wait for."""
+    return app.spec.restart.policy != "always" and must_complete(state, app)

@@ -1,0 +1,146 @@
+"""Queries about the copies of a volume's data on the nodes, and user-facing descriptions of them.
+
+A live copy is the data that containers use. A kept copy is replaced data that is retained for recovery.
+"""
+
+from __future__ import annotations
+
+from consensus.log.features import VOLUME_COPIES
+from consensus.model.alert import AlertKind
+from consensus.model.copy_record import REASONS, KeptCopy, LiveCopy, live_id
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+from consensus.queries.volumes.failover_losses import describe_comparison
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+def records_copies(state: State) -> bool:
+    """Return whether the cluster tracks volume copies, which it does once all nodes are upgraded."""
+    return state.feature_level >= VOLUME_COPIES
+
+
+def find_live_copy(state: State, volume: str, node_id: str | None) -> LiveCopy | None:
+    return None if node_id is None else state.live_copies.get(live_id(volume, node_id))
+
+
+def list_live_copies(state: State, volume: str) -> list[LiveCopy]:
+    """Return the live copies of a volume on all nodes, ordered by node."""
+    return [state.live_copies[key] for key in state.find(lookups.LIVE_COPIES_BY_VOLUME, volume)]
+
+
+def list_kept_copies(state: State, volume: Volume) -> list[KeptCopy]:
+    """Return the kept copies of a volume and of earlier volumes with the same name, newest first."""
+    name = volume.namespace, short(volume.name)
+    copies = (state.kept_copies[key] for key in state.find(lookups.KEPT_COPIES_BY_VOLUME, name))
+    return sorted(copies, key=lambda copy: (-copy.kept_at_s, copy.id))
+
+
+def list_full_volumes(state: State) -> list[tuple[str, str]]:
+    """Return the sorted (volume, node id) pairs of all alerts about full volumes.
+
+    The alerts' subjects have the format of `live_id`.
+    """
+    parts = (alert.topic[1].partition("@") for alert in state.list_alerts(AlertKind.VOLUME_FULL))
+    return sorted((volume, node_id) for volume, _, node_id in parts)
+
+
+def is_member(state: State, node_id: str) -> bool:
+    node = state.nodes.get(node_id)
+    return node is not None and node.status is not NodeStatus.LEFT
+
+
+def is_lost_or_removed(state: State, node_id: str) -> bool:
+    """Return whether the node is lost, or no longer a member."""
+    return not is_member(state, node_id) or state.nodes[node_id].status is NodeStatus.LOST
+
+
+def list_active_users(state: State, volume: str) -> list[Task]:
+    """Return the tasks that mount a volume, excluding the tasks of finished runs.
+
+    An ended attempt of an unfinished run counts, because the next attempt is about to start.
+    """
+    return [
+        task
+        for task in state.list_volume_users(volume)
+        if not task.is_ended_attempt or (task.run in state.runs and not state.runs[task.run].status.finished)
+    ]
+
+
+def list_blocking_users(state: State, volume: Volume, node_id: str | None) -> list[Task]:
+    """Return the tasks that must be stopped before the volume's data is replaced on `node_id`.
+
+    Tasks that are only waiting for missing data, or for data on a removed node, need not be stopped.
+    """
+    if not records_copies(state):
+        # Older nodes also count finished runs, and all nodes must apply a command identically.
+        return state.list_volume_users(volume.name)
+    users, home = list_active_users(state, volume.name), volume.node_id
+    if home is None:
+        return users
+    copy = find_live_copy(state, volume.name, home)
+    if is_member(state, home) and (copy is None or copy.status != "missing"):
+        return users
+    if node_id == home:
+        return []
+    return [task for task in users if task.bound_to or task.node_id not in (None, home)]
+
+
+def list_standby_nodes(state: State, volume: Volume) -> list[str]:
+    """Return the reachable nodes whose mirror of the volume could be promoted, according to the state."""
+    group = state.volume_groups.get(state.group_by_volume.get(volume.name, ""))
+    if group is None or (group.failover is not None and group.failover.lacks_copy):
+        return []
+    mirrors = [mirror for mirror in group.mirrors if not is_lost_or_removed(state, mirror.node_id)]
+    # A mirror that is not current may have a complete round of an earlier epoch, which a user may promote.
+    return [mirror.node_id for mirror in mirrors if mirror.current] or [mirror.node_id for mirror in mirrors]
+
+
+def suggest_promotion(state: State, volume: Volume) -> str:
+    """Return advice on promoting a mirror on another node, or "" if no mirror is reachable."""
+    nodes = list_standby_nodes(state, volume)
+    if not nodes:
+        return ""
+    command = f"`hivemind volume promote {short(volume.name)} -n {volume.namespace}`"
+    return f"go on with the copy on node {' or '.join(nodes)} with {command}"
+
+
+def describe_reason(copy: KeptCopy) -> str:
+    """Describe why a kept copy is not in use."""
+    if copy.base is not None:
+        return f"the volume failed over; {describe_comparison(copy)}"
+    if copy.undo is not None and copy.undo.is_partial:
+        return f"the changed files from before {copy.undo.cause}"
+    return REASONS[copy.reason] if copy.undo is None else f"the data from before {copy.undo.cause}"
+
+
+def describe_kept(copy: KeptCopy) -> str:
+    """Return a message that reports a kept copy and lists the commands to read, restore or delete it."""
+    name, rest = short(copy.volume), f"-n {copy.namespace}"
+    return (
+        f"node {copy.node_id} has a copy of volume {name} that is not in use ({describe_reason(copy)}):"
+        f" read it with `hivemind volume kept backup {copy.id} {name}.backup {rest}`,"
+        f" use it with `hivemind volume kept restore {copy.id} {rest}`,"
+        f" or delete it with `hivemind volume kept rm {copy.id} {rest}`"
+    )
+
+
+def describe_unreachable_data(state: State, volume: Volume) -> str:
+    """Explain what a restore, reset or deletion means for the volume's data on an unreachable node.
+
+    Returns "" if the volume has no data on such a node.
+    """
+    home, copy = volume.node_id, find_live_copy(state, volume.name, volume.node_id)
+    if volume.type != "local" or home is None or not is_lost_or_removed(state, home):
+        return ""
+    if copy is not None and copy.status == "new":
+        return ""
+    data = f"Node {home} is unreachable, and may have newer data of volume {short(volume.name)}."
+    if not records_copies(state):
+        return f"{data} Upgrade that machine before it returns: an older version deletes the data."
+    return (
+        f"{data} That data is not deleted: when the machine returns, it is a kept copy, which you can read, restore or"
+        f" delete (`hivemind volume kept ls -n {volume.namespace}`)."
+    )

@@ -1,0 +1,138 @@
+"""Decides which newly mounted volumes are filled with the files of the replica being replaced.
+
+A new mount would otherwise hide the files that the container had at that path; such a mount is called "covering". Only
+mounts that a user added to a stack's service are filled. Mounts declared in the stack's files behave as in Docker.
+Files that cannot go into the volume are saved as a kept (retained) copy of it. See model/data_transfer.py.
+"""
+
+from __future__ import annotations
+
+from consensus.model.app import App
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.data_paths import is_within
+from consensus.model.data_transfer import DataTransfer
+from consensus.model.mounts import VolumeMount, mount_paths, normalize_path
+from consensus.model.namespace import short
+from consensus.model.stack_rendering import StoredSource
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
+from consensus.queries.volumes.volume_groups import can_have_pool
+from consensus.store.state import State
+
+
+def find_stored_source(state: State, stack: str) -> StoredSource | None:
+    row = state.stack_states.get(stack)
+    return None if row is None or row.rendering is None else row.rendering.source
+
+
+def list_added_mounts(source: StoredSource | None, spec: AppSpec) -> list[VolumeMount]:
+    """Return the service's writable whole-volume mounts that are not declared in the stack's `source`."""
+    if source is None or STACK_LABEL not in spec.labels:
+        return []
+    base = source.apps.get(short(spec.name)) or source.jobs.get(short(spec.name))
+    declared = {(short(each.name), normalize_path(each.mount_path)) for each in (() if base is None else base.volumes)}
+    return [
+        each for each in _list_whole_mounts(spec) if (short(each.name), normalize_path(each.mount_path)) not in declared
+    ]
+
+
+def list_covering_mounts(source: StoredSource | None, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
+    """Return the added mounts of `after` that would hide files in the container or an anonymous volume of `before`."""
+    return _select_covering(before, list_added_mounts(source, after))
+
+
+def list_returning_mounts(state: State, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
+    """Return the covering mounts of previously used volumes, for example when a rollback restores a mount."""
+    if STACK_LABEL not in after.labels:
+        return []
+    had = {each.name for each in _list_whole_mounts(before)}
+    whole = [each for each in _list_whole_mounts(after) if each.name not in had]
+    used = [each for each in whole if (volume := state.volumes.get(each.name)) is not None and volume.node_id]
+    return _select_covering(before, used)
+
+
+def _list_whole_mounts(spec: AppSpec) -> list[VolumeMount]:
+    return [each for each in spec.volumes if not each.read_only and each.sub_path is None]
+
+
+def _select_covering(before: AppSpec, mounts: list[VolumeMount]) -> list[VolumeMount]:
+    mounted = list_mounted_paths(before) if mounts else []
+    return [mount for mount in mounts if not any(is_within(mount.mount_path, path) for path in mounted)]
+
+
+def list_mounted_paths(spec: AppSpec) -> list[str]:
+    """Return the paths of all mounts of the main container, except for anonymous volumes."""
+    paths = [path for field, path in mount_paths(spec) if not field.startswith("anonymous_volumes")]
+    paths += (each.path("secret") for each in spec.secrets if each.env is None)
+    paths += (each.path("config") for each in spec.configs if each.env is None)
+    return sorted(set(map(normalize_path, paths)))
+
+
+def list_replicas_with_containers(state: State, app: App) -> list[Task]:
+    tasks = (task for task in state.list_app_tasks(app.name) if task.wanted and not task.run)
+    return [task for task in tasks if task.node_id is not None and task.status.engine_id is not None]
+
+
+def has_several_replicas(app: App) -> bool:
+    return app.spec.replicas > 1 or app.spec.is_global
+
+
+def explain_no_copy(state: State, task: Task, mount: VolumeMount) -> str:
+    """Return why the replica's files under a covering mount cannot be saved at all, or "" if they can."""
+    node = state.nodes.get(task.node_id or "")
+    if node is None or is_lost_or_removed(state, node.id):
+        return "its container is not reachable"
+    if node.facts.engine == "process":
+        return "the process engine cannot read a stopped container"
+    if mount.no_copy or mount.per_replica:
+        return f"the mount has {'no_copy' if mount.no_copy else 'per_replica'}"
+    volume = _find_volume(state, task, mount)
+    if volume is not None and (volume.type != "local" or volume.snapshot):
+        return f"volume {short(mount.name)} is not a writable local volume"
+    return ""
+
+
+def explain_no_filling(state: State, app: App, spec: AppSpec, mount: VolumeMount) -> str:
+    """Return why the files under a covering mount must go to a kept copy, or "" if they can fill the volume."""
+    task, *others = list_replicas_with_containers(state, app)
+    name, volume, node_id = short(mount.name), _find_volume(state, task, mount), task.node_id or ""
+    if has_several_replicas(app):
+        return "each of its replicas has files of its own"
+    if others:
+        return "its container is being replaced already"
+    if sum(each.name == mount.name for each in spec.volumes) > 1:
+        return f"volume {name} is mounted twice"
+    if volume is None:
+        return ""
+    if volume.node_id is None:
+        policy = state.volume_policies.get(volume.name)
+        needs_pool = policy is not None and policy.needs_pool and not can_have_pool(state, node_id)
+        return f"volume {name} needs a storage pool, which node {node_id} lacks" if needs_pool else ""
+    users = (each for each in state.list_volume_users(volume.name) if each.wanted and not each.is_ended_attempt)
+    if any(each.node_id is not None for each in users) or find_pending_transfer(state, volume.name) is not None:
+        return f"volume {name} is in use"
+    copy, earlier = find_live_copy(state, volume.name, node_id), state.data_transfers.get(task.id)
+    lines = [each.line for each in (() if earlier is None else earlier.paths) if each.volume == volume.name]
+    is_new = volume.node_id == node_id and copy is not None and (copy.status == "new" or copy.line in lines)
+    return "" if is_new else f"volume {name} has data of its own"
+
+
+def _find_volume(state: State, task: Task, mount: VolumeMount) -> Volume | None:
+    stack = state.specs[task.app, task.revision].namespace
+    volume: Volume | None = find_row(state, "volumes", stack, short(mount.name))
+    return volume
+
+
+def find_pending_transfer(state: State, volume: str) -> DataTransfer | None:
+    """Return the pending transfer that will fill the volume, or None."""
+    return next((row for row in state.data_transfers.values() if row.status == "pending" and row.fills(volume)), None)
+
+
+def is_copying(state: State, task: Task) -> bool:
+    """Return whether the task's node is stopping the replica, or copying its files."""
+    row = state.data_transfers.get(task.id)
+    return (
+        row is not None and row.status == "pending" and not task.wanted and not is_lost_or_removed(state, row.node_id)
+    )

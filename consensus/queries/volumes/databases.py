@@ -1,0 +1,225 @@
+"""Queries about managed PostgreSQL databases: WAL streaming, WAL archives and major versions.
+
+A database streams its WAL to a node with a mirror of its volume. The stream is "confirmed" while that node is known to
+have every acknowledged commit. See `consensus.model.database`.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.log.features import ANNOUNCED_SERVERS
+from consensus.model.app_spec import AppSpec
+from consensus.model.backup import BackupSchedule
+from consensus.model.backup_policy import POLICY_ARCHIVE
+from consensus.model.database import Database, DataFacts, ServerImage, WalStream, guess_major
+from consensus.model.image import image_fields
+from consensus.model.mounts import VolumeMount
+from consensus.model.namespace import format_for_command, short
+from consensus.model.postgres_options import forbids_slots, read_options
+from consensus.model.task import Task, TaskState, TaskStatus
+from consensus.model.volume_group import Mirror, VolumeGroup
+from consensus.queries.backups.stack_backups import archives_wal
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.volume_groups import count_copies, find_group, list_group_tasks
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+def find_data_group(state: State, database: Database) -> VolumeGroup | None:
+    return None if database.data is None else find_group(state, database.data.volume)
+
+
+def find_stream(state: State, database: Database) -> WalStream | None:
+    """Return the database's WAL stream, or None if the volumes' writer, data or mirrors have changed since."""
+    stream, group = database.stream, find_data_group(state, database)
+    if stream is None or group is None or (stream.group, stream.epoch) != (group.id, group.epoch):
+        return None
+    return stream if stream.node_id in group.mirror_ids else None
+
+
+def find_synchronous_node(state: State, database: Database) -> str:
+    """Return the node other than the writer that has every acknowledged commit, or "" if none is known to."""
+    stream, group = find_stream(state, database), find_data_group(state, database)
+    if stream is None or group is None or not stream.is_confirmed:
+        return ""
+    return stream.node_id if Mirror(stream.node_id, current=True) in group.mirrors else ""
+
+
+def may_commit_alone(state: State, database: Database, task: Task) -> bool:
+    """Return whether the task may run the server without the spec's `database` setting, as during a rollout.
+
+    Such a server could acknowledge commits that no mirror has.
+    """
+    return _is_at_data(state, database, task) and state.specs[task.app, task.revision].database is None
+
+
+def is_unobserved(state: State, database: Database, task: Task) -> bool:
+    """Return whether the task may be running a different server than the one that sends the WAL stream.
+
+    That server's arguments, mounts and files are unknown until its node has logged in to it, and by then clients can
+    log in too.
+    """
+    is_other = database.stream is not None and database.stream.task_id not in ("", task.id)
+    return is_other and _is_at_data(state, database, task)
+
+
+def ends_confirmation(state: State, database: Database, task: Task) -> bool:
+    """Return whether the task invalidates the stream's confirmation by starting an unobserved server.
+
+    Until the task reaches its start, failover stays automatic: pulling the image may take minutes, or the node may
+    already have been dead when the task was placed.
+    """
+    is_starting = state.feature_level < ANNOUNCED_SERVERS or task.status.state >= TaskState.STARTING
+    return is_starting and is_unobserved(state, database, task)
+
+
+def must_announce_start(state: State, task: Task) -> bool:
+    """Return whether the node must invalidate the confirmation of another server's stream before starting the task."""
+    database = state.databases.get(task.app)
+    if database is None or database.stream is None or not database.stream.is_confirmed:
+        return False
+    # The log may still have the failure of an earlier attempt.
+    return is_unobserved(state, database, replace(task, status=TaskStatus(state=TaskState.STARTING)))
+
+
+def may_confirm(state: State, database: Database) -> bool:
+    """Return whether the stream may be confirmed, because no replica could acknowledge commits that bypass it."""
+    tasks = state.list_app_tasks(database.app)
+    return not any(may_commit_alone(state, database, task) or is_unobserved(state, database, task) for task in tasks)
+
+
+def find_server_task(state: State, database: Database) -> Task | None:
+    """Return the database's running replica on the node that holds its data, or None."""
+    running = (task for task in state.list_app_tasks(database.app) if task.status.state is TaskState.RUNNING)
+    found = (task for task in running if _is_at_data(state, database, task))
+    return max(found, key=lambda task: (task.wanted, task.id), default=None)
+
+
+def _is_at_data(state: State, database: Database, task: Task) -> bool:
+    if database.data is None or task.run or task.status.state.terminal:
+        return False
+    return task.node_id == state.volumes[database.data.volume].node_id
+
+
+def list_volume_databases(state: State, volume: str) -> list[Database]:
+    return [state.databases[key] for key in state.find(lookups.DATABASES_BY_VOLUME, volume)]
+
+
+def map_synchronous_nodes(state: State, group: VolumeGroup) -> dict[str, str]:
+    """Return the result of `find_synchronous_node` for each database app that uses the group's volumes."""
+    tasks = (task for task in list_group_tasks(state, group) if not task.run and task.app in state.apps)
+    names = {task.app for task in tasks if state.specs[task.app, task.revision].database}
+    rows = (row for name in group.volumes for row in list_volume_databases(state, name))
+    names.update(row.app for row in rows if state.apps[row.app].spec.database)
+    return {
+        name: find_synchronous_node(state, state.databases[name]) if name in state.databases else ""
+        for name in sorted(names)
+    }
+
+
+def explain_unconfirmed(state: State, group: VolumeGroup, node_id: str) -> str:
+    """Return why the mirror on `node_id` may lack acknowledged database commits, or "" if it has them all."""
+    for name, confirmer in map_synchronous_nodes(state, group).items():
+        if not confirmer:
+            return f"no copy is known to have all commits of database {short(name)}"
+        if confirmer != node_id:
+            return f"only node {confirmer} is known to have all commits of database {short(name)}"
+    return ""
+
+
+def list_confirmed_databases(state: State, group: VolumeGroup, node_id: str) -> list[str]:
+    """Return the databases for which the mirror on `node_id` has received every acknowledged commit.
+
+    The list is empty if the writer is not fenced, because it may have kept committing while it was partitioned.
+    """
+    confirmers = map_synchronous_nodes(state, group) if group.fence == "armed" else {}
+    return [name for name, confirmer in confirmers.items() if confirmer == node_id]
+
+
+def list_archiving_schedules(state: State, data: DataFacts) -> list[BackupSchedule]:
+    """Return the backup schedules that make base backups rather than dumps. WAL cannot be replayed onto a dump."""
+    return [each for each in state.list_backup_schedules(data.volume) if each.spec.dump is None]
+
+
+def list_archives(state: State, data: DataFacts) -> list[str]:
+    """Return the WAL archive destinations: backup schedule keys, and POLICY_ARCHIVE for the backup repository."""
+    names = [each.name for each in list_archiving_schedules(state, data)]
+    return [*names, POLICY_ARCHIVE] if archives_wal(state, data.volume) else names
+
+
+def list_readable_archives(state: State, data: DataFacts) -> list[str]:
+    """Like `list_archives`, but include the backup repository even while no WAL is being sent to it."""
+    names = [each.name for each in list_archiving_schedules(state, data)]
+    return names if state.backup_policy is None else [*names, POLICY_ARCHIVE]
+
+
+def find_present_data(state: State, database: Database) -> DataFacts | None:
+    """Return the recorded facts about the database's data, or None if the volume's data was replaced since."""
+    data = database.data
+    volume = None if data is None else state.volumes.get(data.volume)
+    copy = None if volume is None else find_live_copy(state, volume.name, volume.node_id)
+    return data if data is not None and copy is not None and copy.line == data.line else None
+
+
+def find_data_mount(spec: AppSpec, volume: str) -> VolumeMount | None:
+    """Return the spec's mount of the database's volume, or None for an anonymous or per-replica volume."""
+    return next((mount for mount in spec.volumes if mount.name == volume and not mount.read_only), None)
+
+
+def read_server_image(spec: AppSpec, volume: str) -> ServerImage:
+    mount = find_data_mount(spec, volume)
+    return ServerImage(**image_fields(spec), mount_path="" if mount is None else mount.mount_path)
+
+
+def apply_server_image(spec: AppSpec, volume: str, image: ServerImage) -> AppSpec:
+    """Return the spec with `image`, and with `volume` mounted where that image expects it."""
+    own = find_data_mount(spec, volume) if image.mount_path else None
+    mounts = [replace(mount, mount_path=image.mount_path) if mount is own else mount for mount in spec.volumes]
+    return replace(spec, **image_fields(image), volumes=mounts)
+
+
+def explain_other_major(state: State, spec: AppSpec) -> str:
+    """Return an error if the image's tag names a different major version than the app's data, otherwise ""."""
+    database = state.databases.get(spec.name)
+    data = None if database is None or spec.database is None else find_present_data(state, database)
+    major = guess_major(spec.image)
+    if data is None or major in (None, data.major) or spec.image == state.apps[spec.name].spec.image:
+        return ""
+    is_mounted = any(mount.may_refer_to(data.volume) for mount in spec.volumes)
+    was_named = any(mount.may_refer_to(data.volume) for mount in state.apps[spec.name].spec.volumes)
+    return describe_other_major(spec, major or 0, data.major) if is_mounted or not was_named else ""
+
+
+def explain_forbidden_slots(state: State, spec: AppSpec) -> str:
+    """Return an error if the spec's options would stop PostgreSQL from starting with its replication slots.
+
+    Returns "" if there is no conflict.
+    """
+    database = state.databases.get(spec.name)
+    data = None if database is None else find_present_data(state, database)
+    if data is None or not (count_copies(state, data.volume) > 1 or list_archives(state, data)):
+        return ""
+    # A server that already runs with such an option has no slots.
+    if _find_slotless_option(state.apps[spec.name].spec) or not (option := _find_slotless_option(spec)):
+        return ""
+    return (
+        f"with {option}, PostgreSQL does not start while it has the replication slots of database {short(spec.name)}:"
+        f" leave the option out, or first run `hivemind app update {format_for_command(spec.name, spec.namespace)}"
+        " --database off`"
+    )
+
+
+def _find_slotless_option(spec: AppSpec) -> str:
+    options = read_options(word for part in (spec.entrypoint, spec.command, spec.args) for word in part or ())
+    return next((f"{name}={value}" for name, value in options.items() if forbids_slots(name, value)), "")
+
+
+def describe_other_major(spec: AppSpec, of_image: int, of_data: int) -> str:
+    """Return the error for an image whose major version differs from the data's, with advice on how to proceed."""
+    argument = format_for_command(spec.name, spec.namespace)
+    problem = f"{spec.image} is PostgreSQL {of_image}, and the data of {short(spec.name)} is of version {of_data}"
+    if of_image > of_data:
+        return f"{problem}: convert it first, with `hivemind database upgrade {argument} --image {spec.image}`"
+    way_back = f"take an upgrade back with `hivemind database undo {argument}`"
+    return f"{problem}: name an image of version {of_data}, or {way_back}"

@@ -1,0 +1,92 @@
+"""Computes the extra storage that volume mirrors and in-use automatic snapshots add to a tenant's quota usage.
+
+The index in `consensus.store.tenancy` counts each volume once. A volume's number of copies also depends on the volumes
+mounted with it and on the cluster's default, so it is computed on demand. The index omits automatic snapshots, because
+the cluster deletes them. Snapshots that are in use cannot be deleted, so they are counted here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from consensus.model.tenant import NO_USAGE, Tenant, Use
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.volumes.volume_groups import (
+    Mounted,
+    find_policy,
+    list_mounted_with,
+    make_default_policy,
+    map_companions,
+    select_local,
+)
+from consensus.store import lookups
+from consensus.store.state import State
+from consensus.store.tenancy import compute_volume_use, use_of_row, use_of_tenant
+
+
+def count_tenant_use(state: State, tenant: Tenant) -> Use:
+    """Return the tenant's total usage for quota checks, counting every copy of each volume."""
+    further = NO_USAGE
+    for name, copies in map_copies(state, frozenset(tenant.namespaces)).items():
+        further += use_of_row(state, "volumes", name)[1].times(copies - 1)
+    for name in _list_used_snapshots(state, frozenset(tenant.namespaces)):
+        further += compute_volume_use(state.volumes[name])
+    return use_of_tenant(state, tenant) + further.with_defaults(tenant.defaults)
+
+
+def map_copies(state: State, namespaces: Collection[str]) -> dict[str, int]:
+    """Return the desired number of copies of each replicated volume in `namespaces`.
+
+    Unlike `count_copies`, this does not depend on the leader having formed the volume groups yet.
+    """
+    names = state.find(lookups.COPYING_POLICIES, None, *namespaces)
+    if make_default_policy(state, "").copies > 1:
+        names += state.find(lookups.UNBOUND_VOLUMES, *namespaces)
+    own = (name for name in names if state.volumes[name].namespace in namespaces)
+    asked = {name: copies for name in own if (copies := find_policy(state, name).copies) > 1}
+    if not asked:
+        return {}
+    companions = map_companions(list_mounted_with(state, asked, _list_upcoming_mounts(state, namespaces)))
+    counts: dict[str, int] = {}
+    for name, copies in asked.items():
+        if counts.get(name, 1) < copies:
+            counts.update(dict.fromkeys(companions.get(name, (name,)), copies))
+    return {name: copies for name, copies in counts.items() if state.volumes[name].namespace in namespaces}
+
+
+def _list_used_snapshots(state: State, namespaces: Collection[str]) -> set[str]:
+    """Return the automatic snapshots in `namespaces` that an app, job or backup schedule uses.
+
+    All revisions that a deployment could end with are counted up front, because its later steps are never refused.
+    """
+    if not state.storage_pools:
+        return set()
+    return {name for name in state.find(lookups.AUTOMATIC_SNAPSHOTS, *namespaces) if _is_in_use(state, name)}
+
+
+def _is_in_use(state: State, volume: str) -> bool:
+    specs: list[WorkloadSpec] = [state.jobs[key].spec for key in state.find_mounting("jobs", [volume])]
+    specs += (state.apps[key].spec for key in state.find_mounting("apps", [volume]))
+    for name, revision in state.find_mounting("specs", [volume]):
+        if (app := state.apps.get(name)) is None:
+            continue
+        revisions = [] if app.standby is None else [app.standby.revision]
+        if (deployment := state.find_deployment(app)) is not None:
+            revisions += [deployment.old_revision, *deployment.new_revisions]
+        if revision in revisions:
+            specs.append(state.specs[name, revision])
+    is_mounted = any(mount.name == volume for spec in specs for mount in spec.all_volumes)
+    return is_mounted or bool(state.list_backup_schedules(volume))
+
+
+def _list_upcoming_mounts(state: State, namespaces: Collection[str]) -> Iterator[Mounted]:
+    """Yield the volumes that the new revisions of running deployments mount.
+
+    They are counted up front, because a deployment's later steps are never refused.
+    """
+    for name in state.changing_apps:
+        app = state.apps[name]
+        deployment = state.find_deployment(app) if app.spec.namespace in namespaces else None
+        for revision in () if deployment is None else deployment.new_revisions:
+            if (spec := state.specs.get((name, revision))) is not None:
+                yield select_local(state, spec.of_slot(1))

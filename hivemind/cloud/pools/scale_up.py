@@ -1,0 +1,98 @@
+"""Node pool scale-up: count the extra machines that unplaced tasks need, by simulating the scheduler.
+
+Does no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from consensus.model.node import Node, NodeStatus
+from consensus.store import lookups
+from consensus.store.state import State
+from hivemind.orchestrator.apps import global_apps
+from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, Reserved, ReservedCache, millis
+from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.place import place
+from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot, pending_tasks, take_snapshot
+
+SCALE_UP_DELAY_S = 10.0
+"""How long a task must be unplaced before it triggers a scale-up.
+
+Within this time it may be placed anyway, for example because another task has just stopped.
+"""
+
+
+class UnplacedTasks:
+    """The tasks that have been unplaced for at least `SCALE_UP_DELAY_S`, with a simulation of their placement.
+
+    Attributes:
+        left: the names of the containers that fit on no existing or expected node.
+    """
+
+    def __init__(self, state: State, soon_there: Iterable[Node], now_s: float) -> None:
+        self._state = state
+        waiting = [
+            (task, replace(wish, demand=wish.demand.assume_unchecked_paths()))
+            for task, wish in pending_tasks(state)
+            if task.is_unschedulable and not task.bound_to and now_s - task.created_at_s >= SCALE_UP_DELAY_S
+        ]
+        self._names = {task.id: task.name for task, _ in waiting}
+        self._tasks: list[PendingTask] = [wish for _, wish in waiting]
+        self._snapshot = Snapshot(nodes=())
+        self.left: list[str] = []
+        if waiting:
+            snapshot = take_snapshot(state, self._tasks, NodeMetrics(), ReservedCache())
+            self._snapshot = replace(snapshot, nodes=tuple(map(_assume_ready, snapshot.nodes)))
+            self.add_expected_nodes(soon_there)
+
+    def add_expected_nodes(self, nodes: Iterable[Node]) -> None:
+        """Add nodes that are about to join to the simulation, and update `left`."""
+        if self._tasks:
+            self._snapshot = self._make_snapshot_with(list(nodes))
+            self.left = self._unplaced(self._snapshot)
+
+    def estimate_benefit(self, nodes: Sequence[Node]) -> tuple[int, int]:
+        """Return how many more tasks would fit on the identical `nodes`, and the fewest nodes needed for that."""
+        most = min(len(nodes), len(self.left))
+        if not most or not (helped := len(self.left) - self._count_unplaced_with(nodes[:most])):
+            return 0, 0
+        low, high = 1, most
+        while low < high:
+            middle = (low + high) // 2
+            if len(self.left) - self._count_unplaced_with(nodes[:middle]) >= helped:
+                high = middle
+            else:
+                low = middle + 1
+        return helped, low
+
+    def _count_unplaced_with(self, nodes: Sequence[Node]) -> int:
+        return len(self._unplaced(self._make_snapshot_with(nodes)))
+
+    def _make_snapshot_with(self, nodes: Sequence[Node]) -> Snapshot:
+        reserved = {node.id: self._reserve_for_global_apps(node) for node in nodes}
+        return replace(
+            self._snapshot,
+            nodes=(*self._snapshot.nodes, *nodes),
+            reserved={**self._snapshot.reserved, **reserved},
+        )
+
+    def _unplaced(self, snapshot: Snapshot) -> list[str]:
+        return [self._names[each.task_id] for each in place(snapshot, self._tasks) if each.node_id is None]
+
+    def _reserve_for_global_apps(self, node: Node) -> Reserved:
+        """Return the resources that global apps, which run on every node, will reserve on `node`."""
+        apps = [self._state.apps[name] for name in self._state.find(lookups.APPS_BY_TRAIT, "global")]
+        needs = [app.spec.all_resources for app in apps if global_apps.accepts(self._state, app, node)]
+        cpu = [millis(each.cpu) for each in needs]
+        return Reserved(
+            sum(cpu), sum(each.memory_bytes for each in needs), len(needs), sum(each or NOMINAL_MILLIS for each in cpu)
+        )
+
+
+def _assume_ready(node: Node) -> Node:
+    """Treat a joining or restarting node as ready, since it soon will be."""
+    passing = node.status in (NodeStatus.JOINING, NodeStatus.RESTARTING)
+    return replace(node, status=NodeStatus.READY) if passing else node

@@ -1,0 +1,295 @@
+"""Deploy a stack from a Git checkout as a compose project, a Dockerfile, a Helm chart or manifests.
+
+Each format is deployed in the same way as by its CLI command.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.loading import FILE_NAMES, find_files_in, read_project_variables
+from api.formats.compose.loader.references import has_reference
+from api.formats.detection.candidates import describe_unused, find_application
+from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.formats import detect_format, list_manifests
+from api.formats.detection.generation import describe_env_file
+from consensus.model.expansion import get_allowance
+from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.deploying.errors import DeployError, InvalidInput
+from hivemind.deploying.manifests import limit_files, read_documents
+from hivemind.deploying.project import deploy_project
+from hivemind.deploying.project_files import ApplicationOptions, read_project
+from hivemind.deploying.sops import KEY_VARIABLE, Keyring
+from hivemind.deploying.stack_deploy import make_deploys_path
+from hivemind.deploying.stack_inputs import fetch_stack_variables
+from hivemind.deploying.submission import DeployMode, Submission, submit
+from hivemind.git_deploy_worker.paths import Checkout
+from hivemind.progress.changes import show_changes
+from hivemind.progress.connection import OutputConnection
+from hivemind.progress.events import print_event
+from hivemind.progress.stack_progress import wait_for_submission
+from hivemind.terminal.remarks import warn
+from runtime.pipelines.deploy_request import MASK_PREFIX, READ_PATH_PREFIX, WAITING_MARKER, DeployRequest
+
+_HOOK_START_TIMEOUT_S = 600.0
+"""How long a Helm hook may take to start. Once it is running, only the pipeline's timeout limits it."""
+_SCRIPT_KEYS = ("command", "args", "data", "stringData")
+"""The keys under which manifests and values contain scripts.
+
+There, ``${BRANCH}`` may be a container's own variable.
+"""
+_OTHER_FORMATS = {"helm": "the chart", "kubernetes": "the Kubernetes manifests"}
+_VARIABLE = re.compile(r"\$\{(\w+)\}")
+
+
+def deploy_files(connection: OutputConnection, request: DeployRequest) -> None:
+    """Submit the stack's deploy, and wait for it to finish. Raises DeployError, ClientError or OSError."""
+    checkout = Checkout(Path(request.checkout))
+    folder = checkout.root / request.config.locate(".")
+    try:
+        _deploy_folder(connection, request, checkout, folder)
+    finally:
+        for path in checkout.list_used(folder):
+            click.echo(READ_PATH_PREFIX + path)
+
+
+def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkout: Checkout, folder: Path) -> None:
+    config = request.config
+    checkout.require("path", folder)
+    if not folder.is_dir():
+        raise InvalidInput(f"path: the repository has no directory {config.path!r}")
+    os.chdir(folder)
+    files = [checkout.root / config.locate(name) for name in config.files]
+    for i, file in enumerate(files):
+        checkout.require(f"files[{i}]", file)
+        if not file.exists():
+            raise InvalidInput(f"files[{i}]: the repository has no {config.locate(config.files[i])!r}")
+    try:
+        kind = detect_format(Folder(folder, checkout.read), files) if config.format == "auto" else config.format
+        if kind == "kubernetes" and not files:
+            files = list_manifests(Folder(folder, checkout.read))
+    except DetectionError as error:
+        raise InvalidInput(str(error)) from None
+    chosen = _OTHER_FORMATS.get(kind) if _is_detected(request) else None
+    remedy = f"`hivemind stack deploy {request.stack} --type dockerfile`"
+    for text in describe_unused(find_application(Folder(folder, checkout.read)), chosen, remedy) if chosen else ():
+        warn(text)
+    inputs = fetch_stack_variables(connection, request.stack)
+    variables, ignores_env = request.variables | inputs.variables, inputs.build.ignore_env_file
+    # The variables may have changed since the node read the secrets.
+    secrets = {name: text for name, text in request.secret_values.items() if has_reference(variables.get(name))}
+    match kind:
+        case "dockerfile":
+            submission = _deploy_project(connection, request, checkout, [], variables, ignores_env=ignores_env)
+        case "compose":
+            files = files or _find_compose_files(checkout, folder, request, variables | secrets)
+            submission = _deploy_project(connection, request, checkout, files, variables, ignores_env=ignores_env)
+        case "helm":
+            submission = _deploy_chart(connection, request, folder, files, variables | secrets)
+        case _:
+            submission = _deploy_manifests(connection, request, checkout, files, variables)
+    if submission.response["objects"]:
+        show_changes(connection, submission.merge_deferred())
+    click.echo(WAITING_MARKER)
+    wait_for_submission(connection, submission, None)
+
+
+def _read_env(folder: Path, read: Callable[[Path], bytes], variables: Mapping[str, str]) -> dict[str, str]:
+    try:
+        return read_project_variables(folder, None, read, variables)
+    except ComposeError as error:
+        raise InvalidInput(str(error)) from None
+
+
+def _find_compose_files(
+    checkout: Checkout, folder: Path, request: DeployRequest, variables: dict[str, str]
+) -> list[Path]:
+    """Find the compose files in `folder`.
+
+    Unlike the CLI, this does not search parent directories, where a file would belong to a different project.
+    """
+    variables = _read_env(folder, checkout.read, request.commit_variables | variables) | variables
+    if given := variables.get("COMPOSE_FILE"):
+        return [folder / part for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")]
+    if not (found := find_files_in(folder)):
+        raise InvalidInput(f"{folder}: expected {FILE_NAMES[0]} in this folder")
+    return found
+
+
+def _make_keyring(request: DeployRequest) -> Keyring:
+    def hide(value: str) -> None:
+        for line in value.splitlines():
+            click.echo(MASK_PREFIX + line)
+
+    advice = f"store the key as a secret, and give --secret-variable {KEY_VARIABLE}=SECRET"
+    return Keyring(lambda: request.age_keys, advice, hide)
+
+
+def _deploy_project(
+    connection: OutputConnection,
+    request: DeployRequest,
+    checkout: Checkout,
+    files: Sequence[Path],
+    variables: dict[str, str],
+    *,
+    ignores_env: bool,
+) -> Submission:
+    """Deploy the compose `files`, or build the working directory as an application if there are none.
+
+    `ignores_env` is True if the stack's settings say to ignore ``.env``.
+    """
+    files = [Path(os.path.normpath(file)) for file in files]
+    folder = files[0].parent if files else Path.cwd()
+    # Let `.env` override the commit's variables. Many projects define their own TAG there, which the environment would
+    # otherwise override.
+    given = request.commit_variables | variables
+    own = dict(variables)
+    if not ignores_env:
+        own = _read_env(folder, lambda path: _make_keyring(request).open(path, checkout.read(path)), given) | own
+    of_commit = {name: value for name, value in request.commit_variables.items() if name not in own}
+    project, source = read_project(
+        request.stack,
+        files,
+        request.config.profiles,
+        (),
+        connection,
+        report=print_event,
+        # Without PWD, `${PWD}/data` would become the host path /data.
+        environment={"PWD": os.getcwd(), **of_commit, **request.variables},
+        read_file=checkout.read,
+        keyring=_make_keyring(request),
+        check=checkout.check_project,
+        variables=request.variables,
+        secret_values=request.secret_values,
+        application=ApplicationOptions(is_certain=not files, flags="--type dockerfile" * _is_detected(request)),
+    )
+    if files:
+        used = {word for _, text in project.interpolated for word in re.findall(r"\$\{?(\w+)", text)}
+        used.update(name for each in project.document["services"].values() for name in each.get("environment", ()))
+        for text in describe_env_file(own, used.intersection(own).difference(variables), request.stack):
+            click.echo(text)
+    if (number := _find_submitted_deploy(connection, request)) is not None:
+        return _resume(request, number)
+    choices = ConflictChoices(make_deploy_command(request.stack, request.config.files, request.config.profiles))
+    return deploy_project(
+        connection,
+        project,
+        source,
+        choices,
+        print_event,
+        mode=DeployMode(),
+        prune=True,
+        build_args=request.commit_variables,
+    )
+
+
+def _is_detected(request: DeployRequest) -> bool:
+    """Return whether neither the user nor an earlier deploy has chosen the build method."""
+    return request.config.format == "auto" and not request.config.files
+
+
+def _deploy_manifests(
+    connection: OutputConnection,
+    request: DeployRequest,
+    checkout: Checkout,
+    files: Sequence[Path],
+    variables: dict[str, str],
+) -> Submission:
+    for file in files:
+        checkout.require(str(file), file)
+    with limit_files():
+        documents = (document for file in files for document in read_documents(str(file)))
+        objects = [substitute_variables(document, variables, request.commit_variables) for document in documents]
+    if (number := _find_submitted_deploy(connection, request)) is not None:
+        return _resume(request, number)
+
+    def send(fields: dict[str, Any]) -> dict[str, Any]:
+        body = {"objects": objects, "namespace": request.stack, **fields}
+        return dict(connection.ask(lambda client: client.post("/manifests", body)))
+
+    submission = submit(request.stack, send, DeployMode())
+    for warning in submission.response["warnings"]:
+        warn(warning)
+    return submission
+
+
+def _deploy_chart(
+    connection: OutputConnection, request: DeployRequest, folder: Path, files: Sequence[Path], variables: dict[str, str]
+) -> Submission:
+    from api.formats.helm.charts.model import overlay_values
+    from hivemind.deploying.charts import describe_decrypted, find_release, install_or_upgrade, load_values, make_source
+    from hivemind.progress.release_progress import follow
+
+    values: dict[str, Any] = {}
+    keyring = _make_keyring(request)
+    for file in files:
+        with limit_files():
+            loaded = load_values(str(file), keyring)
+            values = overlay_values(values, substitute_variables(loaded, variables, request.commit_variables))
+    body = {**make_source(str(folder), {}), "values": values, "timeout": _HOOK_START_TIMEOUT_S, "detach": True}
+    release = find_release(connection, request.stack)
+    if release is not None and release["status"].startswith("pending"):
+        # The hooks of an earlier attempt are still running, and must not run twice.
+        release = follow(connection, request.stack, exits=False)
+    if _find_submitted_deploy(connection, request) is None:
+        response = install_or_upgrade(connection, request.stack, body | describe_decrypted(keyring), print_event)
+        for warning in response["warnings"]:
+            warn(warning)
+        if not response["status"].startswith("pending"):
+            return Submission(request.stack, {**response, "deploy": _find_submitted_deploy(connection, request)})
+        release = follow(connection, request.stack, exits=False)
+    if release is None or release["message"]:
+        raise DeployError("the release was deleted meanwhile" if release is None else release["message"])
+    return Submission(
+        request.stack, {"objects": release["apps"], "deploy": _find_submitted_deploy(connection, request)}
+    )
+
+
+def _resume(request: DeployRequest, number: int) -> Submission:
+    """Return a submission for the deploy that an earlier attempt of this run already submitted.
+
+    Submitting again would repeat the migration, or overwrite a newer deploy that superseded it.
+    """
+    click.echo(f"an earlier attempt of this run has submitted deploy {number}")
+    return Submission(request.stack, {"objects": [], "deploy": number})
+
+
+def _find_submitted_deploy(connection: OutputConnection, request: DeployRequest) -> int | None:
+    """Return the number of the deploy that this run has submitted, or None.
+
+    It is always None below feature level 6.
+    """
+    deploys = fetch_all_rows(connection, make_deploys_path(request.stack), "deploys")
+    return next((each["number"] for each in deploys if each["source"]["run_id"] == request.run_id), None)
+
+
+def substitute_variables(value: Any, variables: Mapping[str, str], defaults: Mapping[str, str] = {}) -> Any:
+    """Substitute ``${NAME}`` in all strings of a parsed document.
+
+    Unknown names are kept, for container scripts.
+
+    `defaults` are additional variables that the user did not set. They are not substituted in scripts.
+    """
+
+    def replace(found: re.Match[str]) -> str:
+        return get_allowance().spend_text(variables.get(found[1], defaults.get(found[1], found[0])))
+
+    match value:
+        case str():
+            return _VARIABLE.sub(replace, value)
+        case dict():
+            return {
+                key: substitute_variables(item, variables, {} if key in _SCRIPT_KEYS else defaults)
+                for key, item in value.items()
+            }
+        case list():
+            return [substitute_variables(item, variables, defaults) for item in value]
+    return value

@@ -1,0 +1,97 @@
+"""The entry point of the sandboxed worker that deploys a Git checkout.
+
+It reads a `DeployRequest` from standard input. Its output becomes the log of the pipeline run.
+"""
+
+from __future__ import annotations
+
+import os
+import resource
+import sys
+from collections.abc import Awaitable, Callable, Coroutine
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from hivemind.client import ApiError, Client, ClientError, ServerUnreachable, Token
+from hivemind.client._async.requests import AsyncRequests
+from hivemind.client.answers import RETRYABLE
+from hivemind.client.plain import PlainClient, finished
+from hivemind.deploying.errors import DeployError
+from hivemind.exception_groups import first_error
+from hivemind.git_deploy_worker import sandbox
+from hivemind.git_deploy_worker.formats import deploy_files
+from hivemind.git_deploy_worker.paths import HOME
+from hivemind.interruptible import run_interruptible
+from hivemind.terminal.remarks import ExitCode, warn_only_once
+from hivemind.terminal.terminal_text import escape_controls
+from runtime.pipelines.deploy_request import REASON_PREFIX, TRY_AGAIN, DeployRequest
+
+T = TypeVar("T")
+_MEMORY_BYTES = 4 * 1024**3
+
+
+class LoopbackConnection(Struct, frozen=True):
+    """A `Connection` over loopback to the API of the daemon that started this process."""
+
+    port: int
+    token: str
+    namespace: str
+    output: str = "table"
+
+    def in_namespace(self, namespace: str) -> LoopbackConnection:
+        return replace(self, namespace=namespace)
+
+    def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:
+        with PlainClient(self._url, credentials=Token(self.token), namespace=self.namespace) as client:
+            return finished(work(client))
+
+    def run(self, work: Callable[[Client], Awaitable[T]]) -> T:
+        async def with_client() -> T:
+            async with Client(self._url, credentials=Token(self.token), namespace=self.namespace) as client:
+                return await work(client)
+
+        return run_interruptible(with_client)
+
+    @property
+    def _url(self) -> str:
+        return f"http://127.0.0.1:{self.port}"
+
+
+def main() -> None:
+    request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=DeployRequest)
+    resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY_BYTES, _MEMORY_BYTES))
+    os.environ.clear()
+    os.environ.update(HOME=str(HOME), TMPDIR=request.scratch)
+    sandbox.confine(Path(request.checkout), Path(request.scratch), ("127.0.0.1", request.port))
+    sys.exit(deploy(LoopbackConnection(request.port, request.token, request.stack), request))
+
+
+def deploy(connection: LoopbackConnection, request: DeployRequest) -> int:
+    """Deploy the checkout and return the exit code, printing the reason if it fails."""
+    try:
+        with warn_only_once():
+            deploy_files(connection, request)
+    except* (DeployError, ClientError, OSError) as errors:
+        error = first_error(errors)
+        # Strip the checkout's path, which differs in each run and means nothing to the user.
+        reason = _describe(error).replace(f"{request.checkout}/", "").replace(request.checkout, ".")
+        click.echo(REASON_PREFIX + escape_controls(" ".join(reason.splitlines())))
+        code = TRY_AGAIN if _is_temporary(error) else ExitCode.GENERAL
+    else:
+        code = 0
+    return code
+
+
+def _describe(error: BaseException) -> str:
+    if isinstance(error, OSError) and error.filename is not None:
+        return f"{error.filename}: {error.strerror}"
+    return str(error)
+
+
+def _is_temporary(error: BaseException) -> bool:
+    return isinstance(error, ServerUnreachable) or (isinstance(error, ApiError) and error.status in RETRYABLE)

@@ -1,0 +1,314 @@
+"""Run the read-only checks of `hivemind doctor` on this machine, with or without a running daemon."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import socket
+import ssl
+import statistics
+import subprocess
+import tempfile
+import time
+from email.utils import parsedate_to_datetime
+from functools import partial
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from pathlib import Path
+
+import psutil
+import trio
+
+from consensus.model.network import Encryption, OverlayMode
+from hivemind.config import DaemonConfig
+from hivemind.machine import findings, protection
+from hivemind.machine.findings import Finding, Level, Port
+from hivemind.machine.firewall import inspection
+from hivemind.machine.firewall.inspection import find_command
+from hivemind.node.host.lockfile import find_daemon_pid
+from hivemind.own_address import find_interface, own_address
+from hivemind.peer.join import identify_peer
+from hivemind.peer.shared_secret_auth import NO_CLUSTER_ID
+from runtime.engine.base import EngineInfo
+from runtime.engine.docker.engine import DockerEngine
+from runtime.engine.docker_api import Docker
+from runtime.engine.errors import EngineError
+from runtime.engine.image_store import find_image_root
+from runtime.network.nft import bridge_probe
+from runtime.network.overlay import wireguard
+from runtime.network.overlay.choice import choose
+from runtime.network.overlay.claim import OverlayLock
+from runtime.node import disks
+from runtime.node.time_service import is_synchronised
+from runtime.peers.errors import PeerError
+from runtime.proxy.haproxy import ProxyError, find_program
+from runtime.volumes.pool import support
+from runtime.volumes.pool.location import choose_directory, may_have_data
+
+_SYNC_SAMPLE_COUNT = 9
+_RESPONSE_TIMEOUT_S = 2.0
+
+_DOCKER_SETTINGS = Path("/etc/docker/daemon.json")
+
+
+async def examine(config: DaemonConfig) -> list[Finding]:
+    running = await trio.to_thread.run_sync(find_daemon_pid, config.data_dir)
+    engine_findings, docker = await _check_engine(config)
+    overlay = await _check_overlay(config, docker, running=running is not None)
+    has_overlay = bool(docker) and config.overlay is not OverlayMode.OFF
+    return [
+        *(
+            _report_running_daemon(running)
+            if running is not None
+            else await trio.to_thread.run_sync(_check_ports, config)
+        ),
+        findings.evaluate_tls(config.tls, config.bind, has_certificate=config.tls_cert is not None),
+        *engine_findings,
+        *overlay,
+        *_check_isolation(config, docker, running=running is not None),
+        *await trio.to_thread.run_sync(partial(inspection.examine, config, has_overlay=has_overlay)),
+        await trio.to_thread.run_sync(_check_proxy),
+        findings.evaluate_keepalived(is_installed=find_command("keepalived") is not None),
+        findings.evaluate_lego(find_command("lego")),
+        *([findings.evaluate_git(find_command("git"))] if docker else ()),
+        findings.evaluate_clock(await trio.to_thread.run_sync(is_synchronised), await _measure_clock_offsets(config)),
+        *_check_address(config),
+        *await trio.to_thread.run_sync(_check_disk, config.data_dir),
+        await trio.to_thread.run_sync(_examine_pool, config, docker),
+        findings.evaluate_memory(psutil.virtual_memory().total),
+        *await protection.examine(config, docker, running),
+        *await _check_join_addresses(config),
+    ]
+
+
+def _report_running_daemon(pid: int) -> list[Finding]:
+    return [Finding("ports", Level.OK, f"the daemon runs (pid {pid})")]
+
+
+def _check_ports(config: DaemonConfig) -> list[Finding]:
+    wanted: dict[Port, str] = {
+        (config.api_port, "tcp"): "api_port",
+        (config.peer_port, "tcp"): "peer_port",
+        (config.peer_port, "udp"): "peer_port",
+    }
+    taken = {}
+    for port, protocol in wanted:
+        reason = _explain_port_unavailable(config.bind, port, protocol)
+        if reason is not None:
+            taken[port, protocol] = reason
+    return findings.evaluate_ports(taken, wanted)
+
+
+def _explain_port_unavailable(bind: str, port: int, protocol: str) -> str | None:
+    """Return why the port cannot be bound, or None if it can."""
+    family = socket.AF_INET6 if ":" in bind else socket.AF_INET
+    with socket.socket(family, socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM) as probe:
+        if protocol == "tcp":
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((bind, port))
+            if protocol == "tcp":
+                probe.listen(1)
+        except OSError as error:
+            owner = _describe_port_owner(bind, port, protocol) if error.errno == errno.EADDRINUSE else ""
+            return f"{os.strerror(error.errno or 0).lower()}{owner}"
+    return None
+
+
+def _describe_port_owner(bind: str, port: int, protocol: str) -> str:
+    everywhere = ("0.0.0.0", "::")
+    for connection in psutil.net_connections(protocol):
+        if not connection.laddr or connection.laddr.port != port or connection.raddr or not connection.pid:
+            continue
+        if bind in everywhere or connection.laddr.ip in (bind, *everywhere):
+            try:
+                process = psutil.Process(connection.pid)
+                return f", by {findings.name_program(process.name(), process.cmdline())} (pid {connection.pid})"
+            except (psutil.NoSuchProcess, psutil.AccessDenied):
+                return ""
+    return ""
+
+
+async def _check_engine(config: DaemonConfig) -> tuple[list[Finding], str]:
+    """Check the container engine.
+
+    Return the findings, and Docker's address, or "" if it is unused or unreachable.
+    """
+    if config.runtime == "process":
+        return [Finding("engine", Level.OK, "process: commands run on the machine itself, without containers")], ""
+    engine = DockerEngine(Docker(config.docker_host))
+    try:
+        await engine.ping()
+        info = await engine.info()
+    except EngineError as error:
+        level = Level.PROBLEM if config.runtime == "docker" or config.docker_host else Level.NOTE
+        rest = "" if level is Level.PROBLEM else ". Without Docker, a new node runs commands without containers"
+        return [Finding("engine", level, f"{error}{rest}", findings.engine_advice(str(error)))], ""
+    else:
+        found = [findings.evaluate_engine(info.name, info.version), *findings.evaluate_snap(info.data_root)]
+        found += findings.open_files(info.name, info.version, has_own_default=_has_default_file_limit())
+        memory = [] if info.limits_memory else [findings.NO_MEMORY_LIMITS]
+        return [*found, *memory, *_examine_engine_disks(info)], engine.networks.host
+    finally:
+        await engine.aclose()
+
+
+def _has_default_file_limit() -> bool:
+    try:
+        return "nofile" in json.loads(_DOCKER_SETTINGS.read_bytes())["default-ulimits"]
+    except (OSError, ValueError, KeyError, TypeError):
+        return False
+
+
+async def _check_overlay(config: DaemonConfig, docker_host: str, *, running: bool) -> list[Finding]:
+    if running:
+        return [Finding("overlay", Level.OK, "`hivemind overlay ls` shows its state")]
+    if not docker_host or config.overlay is OverlayMode.OFF:
+        return []
+    claim = OverlayLock()
+    try:
+        chosen = await choose(
+            config.overlay, engine="docker", docker_host=docker_host, advertise=config.advertise, claim=claim
+        )
+    finally:
+        claim.release()
+    if chosen.mode is OverlayMode.OFF:
+        text = f"containers would not reach those of other machines: {chosen.reason}"
+        return [Finding("overlay", Level.PROBLEM, text, "correct this, or set `overlay: off`")]
+    missing = [command for command in ("nft", "iptables-save", "iptables-restore") if find_command(command) is None]
+    found = [
+        Finding(
+            "kernel", Level.PROBLEM, f"missing: the commands {', '.join(missing)}", "`apt install nftables iptables`"
+        )
+        if missing
+        else Finding("kernel", Level.OK, f"{os.uname().release}, with nft and iptables")
+    ]
+    if config.overlay_encryption is Encryption.WIREGUARD:
+        capability = await wireguard.capability()
+        level, advice = (Level.OK, "") if capability.available else (Level.PROBLEM, "`apt install wireguard-tools`")
+        found.append(Finding("wireguard", level, capability.detail, advice))
+    return found
+
+
+def _check_isolation(config: DaemonConfig, docker_host: str, *, running: bool) -> list[Finding]:
+    if not docker_host or config.overlay is OverlayMode.OFF:
+        return []
+    return [findings.bridge_filter(is_loaded=bridge_probe.SETTINGS.exists(), is_running=running)]
+
+
+def _check_proxy() -> Finding:
+    """Check that HAProxy, which serves the domains of apps, is installed."""
+    try:
+        version = subprocess.run([find_program(), "-v"], capture_output=True, text=True, check=True).stdout
+    except (ProxyError, subprocess.CalledProcessError) as error:
+        return findings.evaluate_proxy("", str(error))
+    return findings.evaluate_proxy(version)
+
+
+async def _measure_clock_offsets(config: DaemonConfig) -> dict[str, float]:
+    """Return how many seconds this clock is ahead of each node in `join`, using the Date headers of their APIs."""
+    ahead_s: dict[str, float] = {}
+
+    async def compare(host: str) -> None:
+        seconds = await trio.to_thread.run_sync(partial(_measure_clock_offset_s, host, config), abandon_on_cancel=True)
+        if seconds is not None:
+            ahead_s[host] = seconds
+
+    async with trio.open_nursery() as nursery:
+        for host in {host for host, _ in config.join} - {config.advertise, config.bind}:
+            nursery.start_soon(compare, host)
+    return ahead_s
+
+
+def _measure_clock_offset_s(host: str, config: DaemonConfig) -> float | None:
+    """Return how many seconds this clock is ahead of the host's, or None if its API does not respond."""
+    connection = HTTPConnection(host, config.api_port, timeout=_RESPONSE_TIMEOUT_S)
+    if config.public_scheme == "https":
+        # Skip verification: only the time is read, and a wrong clock would make certificates look invalid.
+        context = ssl._create_unverified_context()
+        connection = HTTPSConnection(host, config.api_port, timeout=_RESPONSE_TIMEOUT_S, context=context)
+    try:
+        connection.request("HEAD", "/")
+        date = connection.getresponse().getheader("Date")
+        return None if date is None else time.time() - parsedate_to_datetime(date).timestamp()
+    except (OSError, HTTPException, ValueError):
+        return None
+    finally:
+        connection.close()
+
+
+def _check_address(config: DaemonConfig) -> list[Finding]:
+    """Check that an interface has the advertised address, and check its MTU."""
+    link, inner = find_interface(config.advertise), own_address(config.bind)
+    found = [] if link else [findings.missing_address(config.advertise, inner)]
+    if link := link or find_interface(inner):
+        found.append(findings.evaluate_mtu(link, psutil.net_if_stats()[link].mtu))
+    return found
+
+
+def _check_disk(data_dir: Path) -> list[Finding]:
+    place = next(folder for folder in (data_dir.absolute(), *data_dir.absolute().parents) if folder.is_dir())
+    disk = disks.measure(place)
+    return [
+        findings.evaluate_disk(str(place), disk, "set data_dir to a larger disk"),
+        *findings.evaluate_sync_latency(str(place), _measure_sync_time(place)),
+    ]
+
+
+def _examine_pool(config: DaemonConfig, docker_host: str) -> Finding:
+    directory = choose_directory(config.data_dir, config.pool_dir)
+    # Only root can inspect the storage pool of root's daemon.
+    has_data = os.geteuid() == 0 and may_have_data(directory)
+    return findings.evaluate_pool(str(directory), support.detect_support(directory, docker_host), has_data=has_data)
+
+
+def _examine_engine_disks(info: EngineInfo) -> list[Finding]:
+    """Check the disks that hold the engine's data and images, if they are local and accessible to this user."""
+    advice = {info.data_root: "move the engine's data to a larger disk"}
+    images = find_image_root(info)
+    if images is not None and not images.is_relative_to(info.data_root):
+        advice[str(images)] = "move the images to a larger disk, by `root` in /etc/containerd/config.toml"
+    return [
+        findings.evaluate_disk(place, disks.measure(Path(place)), other)
+        for place, other in advice.items()
+        if os.access(place, os.X_OK)
+    ]
+
+
+def _measure_sync_time(folder: Path) -> float | None:
+    """Measure the median time of a small synced write, in seconds. Return None if `folder` is not writable."""
+    times = []
+    try:
+        with tempfile.TemporaryFile(dir=folder) as file:
+            for _ in range(_SYNC_SAMPLE_COUNT):
+                start_s = time.perf_counter()
+                file.write(bytes(4096))
+                file.flush()
+                os.fdatasync(file.fileno())
+                times.append(time.perf_counter() - start_s)
+    except OSError:
+        return None
+    return statistics.median(times)
+
+
+async def _check_join_addresses(config: DaemonConfig) -> list[Finding]:
+    """Check which nodes respond at the `join` addresses."""
+    found: dict[tuple[str, int], Finding] = {}
+
+    async def ask(seed: tuple[str, int]) -> None:
+        where = f"{seed[0]}:{seed[1]}"
+        try:
+            met = await identify_peer(seed, node_id=config.name or "doctor")
+        except PeerError as error:
+            advice = "start its daemon; if it runs, open its firewall for 7946/tcp and 7946/udp"
+            reason = str(error).replace(f"{where}: cannot connect to {where}", f"cannot connect to {where}")
+            found[seed] = Finding("join", Level.NOTE, reason, advice.replace("7946", str(seed[1])))
+        else:
+            cluster = "no cluster yet" if met.cluster_id == NO_CLUSTER_ID else f"cluster {met.cluster_id}"
+            found[seed] = Finding("join", Level.OK, f"{where} is {met.node_id}, of {cluster}")
+
+    own = {(address, config.peer_port) for address in (config.advertise, config.bind)}
+    async with trio.open_nursery() as nursery:
+        for seed in {*config.join} - own:
+            nursery.start_soon(ask, seed)
+    return [found[seed] for seed in sorted(found)]

@@ -1,0 +1,36 @@
+"""Detect and stop this machine's keepalived, which holds floating addresses, from outside the daemon."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from hivemind.interruptible import run_interruptible
+from hivemind.peer.identity import Identity
+from runtime.addresses.cleanup import find_folder, remove_all
+from runtime.addresses.keepalived import Keepalived
+from runtime.data_mounts.memory_folder import MemoryFolder
+from runtime.peers.errors import IdentityBroken, IdentityMissing
+
+
+def runs_keepalived(data_dir: Path) -> bool:
+    """Return whether the node has started keepalived, as it does for floating addresses on a LAN."""
+    folder = _find_folder(data_dir)
+    return folder is not None and Keepalived(folder.path).is_running()
+
+
+def release_addresses(data_dir: Path) -> None:
+    """Stop the keepalived of a node whose daemon has stopped, so that other nodes take over its addresses.
+
+    Raises OSError.
+    """
+    if (folder := _find_folder(data_dir)) is not None:
+        run_interruptible(remove_all, folder)
+
+
+def _find_folder(data_dir: Path) -> MemoryFolder | None:
+    """Return keepalived's folder, or None if `data_dir` has no node that this user can read."""
+    try:
+        identity = Identity.load(data_dir)
+    except (IdentityMissing, IdentityBroken):
+        return None
+    return find_folder(identity.cluster_id, identity.node_id)

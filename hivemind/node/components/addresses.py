@@ -1,0 +1,47 @@
+"""The daemon components that manage floating IP addresses on LANs."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import trio
+
+from consensus import clock
+from hivemind.cluster.orchestrator_deps import LeaderRaft
+from hivemind.node.core import NodeCore
+from hivemind.observability import service_manager
+from hivemind.orchestrator.alerts.address_watch import AddressWatch
+from runtime.addresses.cleanup import find_folder
+from runtime.addresses.holder import AddressHolder, Proxy
+from runtime.supervision.error_boundary import catch_and_report
+from runtime.supervision.supervisor import Component
+
+
+class AddressComponents:
+    def __init__(self, core: NodeCore, proxy: Proxy, caught_up: Callable[[], Awaitable[None]]) -> None:
+        self._core = core
+
+        async def catch_up() -> None:
+            """Wait for the local state to catch up. If no leader responds in time, continue with the local state."""
+            with trio.move_on_after(core.config.leader_wait_s):
+                await caught_up()
+
+        folder = find_folder(core.identity.cluster_id, core.node_id)
+        self.holder = AddressHolder(core.nodes, core.fsm, folder, proxy, catch_up)
+        self._watch = AddressWatch(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
+
+    def list_components(self) -> list[Component]:
+        return [Component("addresses", self.holder.run), Component("address-alerts", self._watch.run)]
+
+    async def prepare_stop(self) -> None:
+        """Hand the floating addresses over to other nodes if the machine is shutting down.
+
+        If only the daemon is restarting, the addresses stay on this node.
+        """
+        if not self.holder.takes_part:
+            return
+        with catch_and_report("floating addresses"):
+            if await service_manager.is_machine_stopping():
+                await self.holder.hand_over()
+            else:
+                self.holder.announce_restart(self._core.config.restart_grace_s)

@@ -1,0 +1,246 @@
+"""The daemon components for cluster membership: the cluster view, state consistency checks, join and leave."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+
+import trio
+
+from consensus.clock import CLOCK
+from consensus.commands import StartNode, TaskReport
+from consensus.log.features import FIELDS_SINCE
+from consensus.store.state import State
+from hivemind.api_server import maintenance as upkeep
+from hivemind.api_server.maintenance import ClusterMaintenance
+from hivemind.cluster import last_time, link_watch, orchestrator_deps, state_check, view
+from hivemind.cluster.clock_watch import ClockWatch
+from hivemind.cluster.duplicates import DuplicateGuard
+from hivemind.cluster.future_times import watch_future_times
+from hivemind.cluster.gossip_exchange import serve_exchanges
+from hivemind.cluster.known_peers import KnownPeersWriter
+from hivemind.cluster.link_watch import LinkWatch
+from hivemind.cluster.orchestrator_deps import GossipMembers, Ping
+from hivemind.cluster.quorum_watch import QuorumWatch
+from hivemind.cluster.reversion_watch import report_reversions
+from hivemind.cluster.seed_search import SeedSearch
+from hivemind.cluster.slow_disk_watch import SlowDiskWatch, time_sync
+from hivemind.cluster.state_check import StateCheck
+from hivemind.cluster.udp_watch import watch_udp
+from hivemind.cluster.view import ClusterView
+from hivemind.credentials import password_reset
+from hivemind.lifecycle import leaving
+from hivemind.lifecycle.admitting import Admissions
+from hivemind.lifecycle.leaving import LeaveHandler
+from hivemind.lifecycle.presence import Presence
+from hivemind.lifecycle.removal import RemovalWatcher
+from hivemind.lifecycle.shutdown import Shutdown
+from hivemind.node.core import NodeCore
+from hivemind.node.host.address_change import AddressChangeWatcher
+from hivemind.node.monitors.crashes import report_crashes
+from hivemind.node.monitors.failure_reporter import FailureReporter
+from hivemind.node.monitors.memory_watch import MemoryWatch
+from hivemind.node.monitors.problem_reporter import ProblemReporter
+from hivemind.observability import service_manager
+from membership import Membership, MemberState
+from runtime.node.oom_kills import OomKills
+from runtime.supervision.failures import Failures
+from runtime.supervision.problems import Problems
+from runtime.supervision.supervisor import Component
+
+
+class ClusterComponents:
+    """Builds the cluster membership components, and registers their peer RPC services.
+
+    `hand_over` copies this node's images to other nodes before it leaves. `unreported` returns the task statuses that
+    this node has not reported to the cluster yet.
+    """
+
+    def __init__(
+        self,
+        core: NodeCore,
+        membership: Membership,
+        *,
+        hand_over: Callable[[], Awaitable[None]],
+        unreported: Callable[[], Mapping[str, TaskReport]],
+    ) -> None:
+        config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
+        core.addresses.use_members(membership.members)
+        self.known_peers = KnownPeersWriter(config.data_dir, fsm, core.addresses.known_peers)
+        self._seed_search = SeedSearch(
+            core.identity,
+            config.join,
+            core.addresses,
+            membership,
+            has_leader=lambda: core.raft.leader_id is not None,
+            rng=core.rng,
+        )
+        self._leader_calls = core.leader_calls
+        self.state_check = _state_check(core, membership)
+        core.raft.image_failed = self.state_check.report_damage
+        self.members = GossipMembers(membership)
+        self._address = AddressChangeWatcher(
+            config,
+            fsm,
+            core.restart.original_address,
+            core.restart.request,
+            lambda at_s: core.identity_keeper.identity.expired(at_s),
+        )
+        self._watch_udp = partial(watch_udp, node_id, fsm, core.proposer, membership.health)
+        self.quorum = QuorumWatch(
+            core.raft, fsm, self.members, self._address.explain_loss, restart_grace_s=config.restart_grace_s
+        )
+        self.view = ClusterView(
+            core.raft,
+            membership,
+            fsm,
+            core.leader_calls,
+            self.quorum,
+            unfit=lambda: self.state_check.unfit,
+            failing_parts=lambda: self.failure_reporter.list_components(),
+        )
+        self._duplicates = DuplicateGuard(
+            core.boot_id,
+            channel,
+            core.addresses,
+            membership.members,
+            fsm,
+            core.proposer,
+            read_barrier=self.view.read_barrier,
+        )
+        self.failures = Failures()
+        self.failure_reporter: FailureReporter = FailureReporter(
+            node_id, fsm, core.proposer, self.failures, self.view.caught_up, safe_mode=config.safe_mode
+        )
+        self.problems = Problems()
+        self._problem_reporter = ProblemReporter(node_id, fsm, core.proposer, self.problems, self.view.caught_up)
+        self.leaving = LeaveHandler(node_id, fsm, core.proposer, core.raft, membership, hand_over=hand_over)
+        self.removal = RemovalWatcher(fsm, self.view, self.leaving, channel.removal_notices)
+        self.presence = Presence(
+            node_id,
+            core.boot_id,
+            core.facts,
+            proposer=core.proposer,
+            raft=core.raft,
+            rng=core.rng,
+            list_not_serving=lambda: _list_not_serving(fsm.state, unreported()),
+        )
+        self.shutdown = Shutdown(
+            node_id,
+            fsm,
+            core.proposer,
+            has_leader=lambda: core.raft.leader_id is not None,
+            is_final=service_manager.is_stopping_for_good,
+        )
+        self.ping = Ping(channel)
+        self.upkeep = ClusterMaintenance(core.raft, channel, folder=config.data_dir)
+        self.clocks = ClockWatch(node_id, CLOCK, channel, fsm, core.proposer, partial(_list_clock_peers, core))
+        self._keep_time = partial(last_time.save_periodically, config.data_dir, CLOCK)
+        self._correct_times = partial(watch_future_times, CLOCK, fsm, core.leader_proposer, lambda: core.raft.is_leader)
+        self._report_reversions = partial(report_reversions, core.raft, fsm, core.proposer)
+        self._report_crashes = partial(report_crashes, node_id, core.crashes, fsm, core.proposer, self.view.caught_up)
+        self._memory_watch = MemoryWatch(
+            node_id, fsm, core.proposer, partial(OomKills, look_back=core.crashes.count > 0), self.view.caught_up
+        )
+        self._link_watch = LinkWatch(
+            core.raft,
+            fsm,
+            core.leader_proposer,
+            channel,
+            partial(_is_alive, membership),
+            lost_after_s=config.lost_after_s,
+        )
+        self._slow_disk_watch = SlowDiskWatch(
+            node_id,
+            fsm,
+            core.proposer,
+            lambda: core.raft.flush_s,
+            partial(time_sync, config.data_dir, trio.CapacityLimiter(1)),
+        )
+        self._serve(core, membership)
+
+    def _serve(self, core: NodeCore, membership: Membership) -> None:
+        fsm, channel = core.fsm, core.channel
+        channel.follow_callers(self.view.wait_for_caller)
+        serve_exchanges(channel, membership)
+        channel.on_contact(membership.contact)
+        channel.refuse_removed(self.view.why_removed)
+        admissions = _admissions(core, self.view)
+        channel.serve_join(admissions.admit)
+        channel.serve_vouch(admissions.vouch)
+        channel.serve(view.INDEX_SERVICE, self.view.serve_index)
+        channel.serve(view.BARRIER_SERVICE, self.view.serve_barrier)
+        channel.serve(orchestrator_deps.PING_SERVICE, self.ping.serve)
+        channel.serve(link_watch.PROBE_SERVICE, self._link_watch.serve_probe)
+        channel.serve(leaving.SERVICE, self.leaving.serve)
+        reset = password_reset.PasswordReset(
+            fsm, core.proposer, hash_password=core.passwords.hash, catch_up=self.view.catch_up
+        )
+        channel.serve(password_reset.SERVICE, reset.serve)
+        channel.serve(upkeep.TRANSFER_SERVICE, self.upkeep.serve_transfer)
+        channel.serve(state_check.CHECKPOINT_SERVICE, self.state_check.serve_checkpoint)
+        channel.serve(state_check.WRONG_STATE_SERVICE, self.state_check.serve_wrong_state)
+        channel.serve_stream(state_check.STATE_SERVICE, self.state_check.serve_state)
+
+    def list_components(self) -> list[Component]:
+        return [
+            Component("failure-reports", self.failure_reporter.run, optional=False),
+            Component("problem-reports", self._problem_reporter.run, optional=False),
+            Component("state-check", self.state_check.run, optional=False),
+            Component("leader-calls", self._leader_calls.run, optional=False),
+            Component("members", self.members.run, optional=False),
+            Component("seed-search", self._seed_search.run, optional=False),
+            Component("duplicates", self._duplicates.run, optional=False),
+            Component("clocks", self.clocks.run, optional=False),
+            Component("quorum-watch", self.quorum.run, optional=False),
+            Component("address-change", self._address.run, optional=False),
+            Component("udp-watch", self._watch_udp),
+            Component("link-watch", self._link_watch.run),
+            Component("slow-disk-watch", self._slow_disk_watch.run),
+            Component("last-time", self._keep_time, optional=False),
+            Component("future-times", self._correct_times),
+            Component("reversions", self._report_reversions),
+            Component("crash-reports", self._report_crashes, optional=False),
+            Component("memory-watch", self._memory_watch.run),
+        ]
+
+
+def _is_alive(membership: Membership, node_id: str) -> bool:
+    return (member := membership.members.get(node_id)) is not None and member.state is MemberState.ALIVE
+
+
+def _list_clock_peers(core: NodeCore) -> list[str]:
+    """Return the nodes to compare clocks with, in order of preference."""
+    leader = [core.raft.leader_id] if core.raft.leader_id else []
+    # Three or more voters are enough to form a majority of clocks.
+    others = () if len(core.raft.voters) >= 3 else sorted(core.addresses.others(core.node_id))
+    return [*leader, *core.raft.voters, *others]
+
+
+def _state_check(core: NodeCore, membership: Membership) -> StateCheck:
+    return StateCheck(
+        core.fsm,
+        core.raft,
+        core.channel,
+        members=lambda: [name for name, member in membership.members.items() if member.state is MemberState.ALIVE],
+        folder=core.config.data_dir,
+        period_s=state_check.LOCAL_PERIOD_S if core.config.preset == "local" else state_check.PERIOD_S,
+    )
+
+
+def _admissions(core: NodeCore, cluster_view: ClusterView) -> Admissions:
+    return Admissions(
+        core.fsm,
+        core.proposer,
+        identity=lambda: core.identity_keeper.identity,
+        voters=lambda: core.raft.voters,
+        voteless=cluster_view.voteless,
+    )
+
+
+def _list_not_serving(state: State, reports: Mapping[str, TaskReport]) -> tuple[str, ...]:
+    """Return the ids of the tasks that are serving according to `state`, but not according to `reports`."""
+    if state.feature_level < FIELDS_SINCE[StartNode, "not_serving"]:
+        return ()
+    stored = ((state.tasks.get(task_id), report.status) for task_id, report in reports.items())
+    return tuple(task.id for task, status in stored if task is not None and task.status.serves and not status.serves)

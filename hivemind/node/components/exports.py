@@ -1,0 +1,113 @@
+"""The daemon components that export metrics, traces, logs and alerts to external systems."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection
+from functools import partial
+
+from consensus import clock
+from hivemind.alerting.notifier import FAST_TIMING, AlertNotifier, NotificationTiming
+from hivemind.alerting.quorum_notifier import Quorum, QuorumNotifier
+from hivemind.alerting.senders import Senders
+from hivemind.cluster.orchestrator_deps import LeaderRaft
+from hivemind.exports.audit_export import AuditExport
+from hivemind.exports.container_spans import ContainerSpans
+from hivemind.exports.gateway import Exports
+from hivemind.exports.log_export import LogExport
+from hivemind.exports.metrics_port import MetricsPort
+from hivemind.exports.trace_export import TraceExport
+from hivemind.exports.tracer import RequestTracer
+from hivemind.node.core import NodeCore
+from hivemind.node.secret_reader import SecretReader
+from hivemind.observability.logs import own_lines
+from hivemind.orchestrator.leading import while_leading
+from runtime.container_gateway.local import NodeContainers
+from runtime.supervision.supervisor import Component
+from runtime.user_urls import UserUrls
+
+
+class Tracing:
+    """The tracing components. Built before the agent, which reports container state changes to `containers`."""
+
+    def __init__(self, core: NodeCore, secrets: SecretReader) -> None:
+        self.export = TraceExport(core.node_id, core.fsm, login=secrets.named, rng=core.rng, now_s=clock.now_s)
+        self.requests = RequestTracer(self.export.settings, self.export.keep, rng=core.rng, now_s=clock.now_s)
+        self.containers = ContainerSpans(
+            core.node_id,
+            core.fsm,
+            lambda: bool(self.export.settings().endpoint),
+            self.export.keep,
+            rng=core.rng,
+            now_s=clock.now_s,
+        )
+
+
+class ExportComponents:
+    """Builds the export components of a node. The API reaches every node's exporters through `on_nodes`.
+
+    `caught_up` waits until the local state has caught up with the leader.
+    """
+
+    def __init__(
+        self,
+        core: NodeCore,
+        tracing: Tracing,
+        render_metrics: Callable[[Collection[str]], bytes],
+        containers: NodeContainers,
+        secrets: SecretReader,
+        urls: UserUrls,
+        caught_up: Callable[[], Awaitable[None]],
+        quorum: Quorum,
+    ) -> None:
+        self._caught_up = caught_up
+        config, fsm = core.config, core.fsm
+        self._tracing = tracing
+        self._metrics = MetricsPort(fsm, render_metrics, bind=config.bind)
+        self._logs = LogExport(
+            core.node_id,
+            fsm,
+            containers,
+            own_lines,
+            AuditExport(fsm, core.leader_proposer, partial(while_leading, LeaderRaft(core.raft))),
+            login=secrets.named,
+            folder=config.data_dir,
+            rng=core.rng,
+            now_s=clock.now_s,
+        )
+        senders = Senders(urls, secret=secrets.named, now_s=clock.now_s)
+        pace = FAST_TIMING if config.preset == "local" else NotificationTiming()
+        self._quorum_alert = QuorumNotifier(fsm, quorum, senders, now_s=clock.now_s, pace=pace)
+        self._alerts = AlertNotifier(
+            fsm,
+            core.leader_proposer,
+            LeaderRaft(core.raft),
+            senders,
+            rng=core.rng,
+            now_s=clock.now_s,
+            pace=pace,
+            describe_crash_loop=core.crashes.describe_loop,
+        )
+        self.on_nodes = Exports(
+            core.nodes,
+            [self._metrics, self._alerts],
+            {"tracing": tracing.export, "logging": self._logs},
+            senders.test,
+            leader=lambda: core.raft.leader_id,
+        )
+
+    def list_components(self) -> list[Component]:
+        return [
+            Component("metrics-port", self._metrics.run),
+            Component("notifications", self._alerts.run, outbound=True),
+            Component("quorum-notifications", self._quorum_alert.run, outbound=True),
+            Component("log-export", partial(self._export, self._logs.run), outbound=True),
+            Component("trace-export", partial(self._export, self._tracing.export.run), outbound=True),
+        ]
+
+    async def _export(self, run: Callable[[], Awaitable[None]]) -> None:
+        """Run an exporter once the local state has caught up.
+
+        A starting daemon replays all earlier settings, and the destinations in those must not receive anything.
+        """
+        await self._caught_up()
+        await run()

@@ -1,0 +1,58 @@
+"""Builds the component that fences containers whose volumes fail over automatically.
+
+A fence blocks a container's network traffic when this node's lease on the volume expires.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from hivemind.cluster.broken_connections import reset_replaced_writers
+from hivemind.node.core import NodeCore
+from runtime.engine.docker.engine import DockerEngine
+from runtime.engine.docker.holder import has_program
+from runtime.network.nft.resets import reset_connections
+from runtime.volumes.fence.grants import Grants
+from runtime.volumes.fence.kernel import LinuxKernel
+from runtime.volumes.fence.lease_renewer import FenceController
+from runtime.volumes.fence.override import OverrideFile
+from runtime.volumes.mirrors.services import LEASE, PROMISE, LeaseRequest
+from runtime.volumes.results import VolumeUnreachable
+
+
+def make_fence_controller(
+    core: NodeCore, caught_up: Callable[[], Awaitable[None]], measure_lags: Callable[[], dict[str, dict[str, float]]]
+) -> FenceController:
+    async def ask_leader(request: LeaseRequest) -> dict[str, float]:
+        if (leader_id := core.raft.leader_id) is None:
+            raise VolumeUnreachable("the cluster has no leader now")
+        return await core.nodes.call(leader_id, LEASE, request)
+
+    return FenceController(
+        node_id=core.node_id,
+        cluster_id=core.identity.cluster_id,
+        fsm=core.fsm,
+        proposer=core.proposer,
+        engine=core.engine,
+        kernel=LinuxKernel(),
+        grants=Grants(
+            core.node_id,
+            ask_leader=ask_leader,
+            ask_mirror=lambda node_id, request: core.nodes.call(node_id, PROMISE, request),
+            measure_lags=measure_lags,
+            override=OverrideFile(core.config.data_dir),
+        ),
+        caught_up=caught_up,
+        reset_clients=lambda: reset_replaced_writers(core.fsm, core.node_id, reset_connections),
+        obstacle=_find_fencing_blocker(core),
+    )
+
+
+def _find_fencing_blocker(core: NodeCore) -> str:
+    if not isinstance(core.engine, DockerEngine):
+        return "the replicas of the process engine have the host's network"
+    if not core.engine_is_local:
+        return "the container engine runs on another machine"
+    if not has_program(core.facts.architecture):
+        return f"fences need an engine on amd64 or arm64, not on {core.facts.architecture}"
+    return ""

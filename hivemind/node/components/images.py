@@ -1,0 +1,172 @@
+"""The daemon components for images: pulls, builds, scans, the cluster's registry, and image cleanup."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from consensus import clock
+from hivemind.node.core import NodeCore
+from runtime.backups.engine_images import EngineImageDeps, ImageLoader, ImageSaver
+from runtime.backups.opening import Repositories
+from runtime.builds.gateway import BuildGateway
+from runtime.builds.node import NodeBuilder
+from runtime.builds.step_limits import compute_step_limits
+from runtime.engine.base import Engine
+from runtime.engine.docker.engine import DockerEngine
+from runtime.engine.docker.step_cgroups import StepLimits
+from runtime.engine.registry_login import RegistryLogins
+from runtime.images.cleaner import ImageCleaner
+from runtime.images.node import NodeImages
+from runtime.images.peer_images import PeerImages
+from runtime.node.conditions import NodeConditions
+from runtime.registry.content import Content
+from runtime.registry.distribution import Distribution
+from runtime.registry.listener import RegistryListener
+from runtime.registry.maintenance import RegistryMaintenance
+from runtime.registry.paths import plain_name
+from runtime.registry.server import ContentServer
+from runtime.registry.source import ClusterSource
+from runtime.scanning.database import JavaDatabase, VulnerabilityDatabase, derive_java_repository
+from runtime.scanning.gateway import ScanGateway
+from runtime.scanning.node import NodeScans
+from runtime.scanning.packages import PackageLists
+from runtime.scanning.running_images import RunningScans
+from runtime.scanning.trivy import Trivy
+from runtime.supervision.supervisor import Component
+from runtime.tasks.image_pulls import ImagePulls
+from runtime.tasks.temporary_image_tags import TemporaryImageTags
+
+
+class ImageComponents:
+    """Builds the image components of a node.
+
+    Attributes:
+        pulls: pulls images for this node's containers, builds and pipelines.
+        registry: serves the cluster's images to this node's engine. `distribution` responds to other clients.
+        upkeep: maintains enough copies of the cluster's images.
+        builds, scans: give the API access to the builds and scans of all nodes.
+        step_limits: returns the resource limits of a build or pipeline step, by namespace.
+    """
+
+    def __init__(
+        self,
+        core: NodeCore,
+        logins: RegistryLogins,
+        conditions: NodeConditions,
+        caught_up: Callable[[], Awaitable[None]],
+        *,
+        parallel_pulls: int,
+    ) -> None:
+        config, node_id, fsm, engine = core.config, core.node_id, core.fsm, core.engine
+        docker = engine if isinstance(engine, DockerEngine) else None
+        self.cleaner = ImageCleaner(
+            engine,
+            logins,
+            fsm,
+            node_id=node_id,
+            folder=config.data_dir,
+            local=core.engine_is_local,
+            now_s=clock.now_s,
+            caught_up=caught_up,
+            free_cache=None if docker is None else docker.builds.free_cache,
+        )
+        self.content = Content(
+            folder=config.data_dir / "registry",
+            fsm=fsm,
+            proposer=core.proposer,
+            nodes=core.nodes,
+        )
+        self.distribution = Distribution(self.content)
+        self.registry = RegistryListener(self.distribution, bind=config.bind, port=config.registry_port)
+        self.upkeep = RegistryMaintenance(node_id, fsm, core.proposer, self.content, caught_up)
+        source = ClusterSource(lambda: fsm.state, self.registry, obstacle=_find_registry_blocker(core))
+        lent_names = TemporaryImageTags(None if docker is None else docker.builds, config.data_dir)
+        self.pulls = ImagePulls(
+            engine, logins, self.cleaner, source, parallel_pulls=parallel_pulls, lent_names=lent_names
+        )
+        self.pulls.fetch = PeerImages(
+            core.nodes,
+            lambda: fsm.state,
+            core.facts,
+            engine,
+            load=None if docker is None else docker.load_image,
+            find=lambda request: self.pulls.ensure(request, lambda _: None, restores=False),
+        ).fetch
+        most = StepLimits(cpu_cores=core.facts.cpu_cores, memory_bytes=core.facts.memory_bytes // 2)
+        self.step_limits = lambda namespace: compute_step_limits(fsm.state, namespace, most)
+        self.builder = NodeBuilder(
+            node_id,
+            docker.builds if docker is not None and core.engine_is_local else None,
+            self.registry,
+            self.content,
+            self.cleaner,
+            self.pulls,
+            logins,
+            conditions,
+            self.step_limits,
+            on_built=self.cleaner.note_build,
+        )
+        self.builds = BuildGateway(
+            local=self.builder,
+            blobs=self.content.blobs,
+            state=lambda: fsm.state,
+            nodes=core.nodes,
+        )
+        self.local = NodeImages(engine, self.pulls, self.cleaner, partial(plain_name, self.registry.address))
+        trivy = Trivy(None if config.trivy == "off" else config.trivy, config.data_dir / "trivy")
+        vulnerabilities = VulnerabilityDatabase(trivy, config.trivy_db_repository, now_s=clock.now_s)
+        java_repository = config.trivy_java_db_repository or derive_java_repository(config.trivy_db_repository)
+        self._scans = NodeScans(
+            engine,
+            self.pulls,
+            trivy,
+            vulnerabilities,
+            JavaDatabase(trivy, java_repository, now_s=clock.now_s),
+            PackageLists(trivy.folder / "packages"),
+            core.proposer,
+            node_id=node_id,
+            now_s=clock.now_s,
+            feature_level=lambda: fsm.state.feature_level,
+        )
+        self._running_scans = RunningScans(self._scans, vulnerabilities, fsm, node_id=node_id, caught_up=caught_up)
+        self.scans = ScanGateway(core.nodes, self._scans, fsm)
+        self.local.serve(core.nodes)
+        ContentServer(self.content).serve(core.nodes)
+
+    def connect_backups(self, core: NodeCore, logins: RegistryLogins, repositories: Repositories) -> None:
+        """Enable saving this engine's images to backups, and loading backed-up images that no registry or node has."""
+        deps = EngineImageDeps(
+            get_state=lambda: core.fsm.state,
+            facts=core.facts,
+            engine=core.engine,
+            load=core.engine.load_image if isinstance(core.engine, DockerEngine) else None,
+            pulls=self.pulls,
+            records=self.cleaner.records,
+            logins=logins,
+            repositories=repositories,
+            scratch=core.config.data_dir,
+        )
+        ImageSaver(deps, core.nodes)
+        self.pulls.backups = ImageLoader(deps)
+
+    def list_components(self) -> list[Component]:
+        return [
+            Component("lent-image-names", self.pulls.lent_names.run),
+            Component("image-cleaner", self.cleaner.run),
+            # The daemon does not wait for the registry's port, which another program may hold.
+            Component("registry", lambda: self.registry.run()),
+            Component("registry-upkeep", self.upkeep.run),
+            Component("image-scans", self._scans.run),
+            Component("scheduled-scans", self._running_scans.run),
+        ]
+
+
+def _find_registry_blocker(core: NodeCore) -> str:
+    """Return why the engine cannot pull from this node's registry, or "" if it can."""
+    engine: Engine = core.engine
+    if not isinstance(engine, DockerEngine):
+        return "this node has no container engine that pulls images"
+    if not core.engine_is_local:
+        return f"this node's engine at {engine.networks.host} is on another machine, and the registry is on loopback"
+    return ""

@@ -1,0 +1,170 @@
+"""The daemon components for container networking: published ports, firewall rules, DNS and the overlay."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+
+from consensus.commands import TaskReport
+from consensus.model.network import OverlayMode
+from consensus.replica.state_machine import StateMachine
+from hivemind.cluster.broken_connections import ConnectionResetter
+from hivemind.cluster.dead_nodes import DeadNodes
+from hivemind.cluster.lost_machines import LostMachines
+from hivemind.cluster.silent_nodes import SilentNodes
+from hivemind.cluster.traffic_replica import TrafficReplica
+from hivemind.node.core import NodeCore
+from hivemind.node.host.container_network import ContainerNetwork, ProbeTargets
+from hivemind.peer.identity import FOLDER as IDENTITY_FOLDER
+from membership import Membership, MemberState
+from runtime import labels
+from runtime.adoption.inventory import describe_port_holder
+from runtime.engine.docker.engine import DockerEngine
+from runtime.network.closed_ports import ClosedPorts
+from runtime.network.dns import resolv_conf
+from runtime.network.dns.addresses import is_resolver
+from runtime.network.dns.server import Resolver
+from runtime.network.dns.service import NameService
+from runtime.network.dns.standby_keeper import StandbyController, socket_path
+from runtime.network.dns.upstream import Upstream
+from runtime.network.mesh import Mesh, MeshConfig
+from runtime.network.nft.compiler import local_overlay
+from runtime.network.nft.driver import PacketRules, PacketRulesConfig
+from runtime.network.nft.resets import reset_connections
+from runtime.network.overlay import keys, rule_store
+from runtime.network.overlay.driver import Overlay
+from runtime.network.overlay.kernel import HostKernel
+from runtime.network.overlay.plan import BRIDGE
+from runtime.network.overlay.prober import Prober
+from runtime.network.overlay.reporter import overlay_reporter
+from runtime.network.pings import ping
+from runtime.network.port_reporter import PortReporter, ports_in_use
+from runtime.node.conditions import NodeConditions
+from runtime.proxy.ports import expand_bind_address
+from runtime.supervision.supervisor import Component
+
+
+class NetworkComponents:
+    """Builds the network components. `container_network` and `overlay` are None if the node has no overlay.
+
+    `unreported` returns the task statuses that this node has not reported to the cluster yet. `members_changed` waits
+    for the next change of a gossip member. `drained` waits until the proxies have no requests in flight to a task.
+    """
+
+    def __init__(
+        self,
+        core: NodeCore,
+        membership: Membership,
+        conditions: NodeConditions,
+        caught_up: Callable[[], Awaitable[None]],
+        *,
+        unreported: Callable[[], Mapping[str, TaskReport]],
+        members_changed: Callable[[], Awaitable[None]],
+        ping_daemon: Callable[[str], Awaitable[object]],
+        drained: Callable[[str], Awaitable[None]],
+    ) -> None:
+        config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
+        silent = SilentNodes(fsm, lambda: membership.members, members_changed, restart_grace_s=config.restart_grace_s)
+        self._machines = machines = LostMachines(fsm, node_id, ping, silent)
+        self._broken_connections = ConnectionResetter(fsm, node_id, machines, reset_connections, caught_up)
+        self.traffic = traffic = TrafficReplica(
+            fsm,
+            node_id,
+            unreported=unreported,
+            heard=lambda: {name for name, member in membership.members.items() if member.state is MemberState.ALIVE},
+            silent=silent,
+            find_serving=machines.find_serving,
+            caught_up=caught_up,
+            alone_after_s=config.offline_start_after_s,
+        )
+        self.mesh = Mesh(
+            node_id=node_id,
+            fsm=traffic,
+            peers=channel,
+            rng=core.rng,
+            config=MeshConfig(bind_address="::" if "::" in expand_bind_address(config.bind) else config.bind),
+            local_overlay=local_overlay,
+            closed=ClosedPorts(
+                conditions, lambda port: fsm.state.find_publisher(port), partial(describe_port_holder, core.engine)
+            ),
+        )
+        self.port_reporter = PortReporter(
+            node_id, core.boot_id, fsm, core.proposer, self.mesh, scan=partial(ports_in_use, config.bind)
+        )
+        self.packet_rules = packet_rules = PacketRules(
+            node_id=node_id,
+            fsm=traffic,
+            mesh=self.mesh,
+            bridge=BRIDGE,
+            conditions=conditions,
+            caught_up=caught_up,
+            unreported=unreported,
+            drained=drained,
+            config=PacketRulesConfig(longest_adoption_s=config.offline_start_after_s),
+        )
+        dead = DeadNodes(membership)
+        self.resolver = resolver = _resolver(traffic, dead, packet_rules)
+        names = NameService(resolver, _standby_keeper(core, traffic, dead), caught_up)
+        targets = ProbeTargets(fsm, membership)
+        prober = Prober(targets.must_respond, containers_of=targets.containers_of, ping=ping_daemon)
+        self.overlay = overlay = _overlay(core, names, prober)
+        self.container_network = (
+            None
+            if overlay is None
+            else ContainerNetwork(
+                overlay,
+                names=names,
+                dead=dead,
+                prober=prober,
+                reporter=overlay_reporter(node_id, core.boot_id, fsm, core.proposer, overlay),
+                packet_rules=packet_rules,
+                data_dir=config.data_dir,
+            )
+        )
+        self.mesh.serve(channel)
+
+    def list_early_components(self) -> list[Component]:
+        """Return the components that must start before the agent, which attaches containers to the network."""
+        overlay = () if self.container_network is None else self.container_network.list_components()
+        return [Component("traffic-replica", self.traffic.run), *overlay]
+
+    def list_components(self) -> list[Component]:
+        parts = [Component("published-ports", self.mesh.run), Component("port-reports", self.port_reporter.run)]
+        if self.overlay is not None:
+            parts += [
+                Component("lost-machines", self._machines.run),
+                Component("connection-resets", self._broken_connections.run),
+            ]
+        return parts
+
+
+def _resolver(fsm: StateMachine, dead: DeadNodes, packet_rules: PacketRules) -> Resolver:
+    upstream = Upstream(lambda: resolv_conf.read(partial(is_resolver, fsm.state)))
+    return Resolver(fsm, dead=lambda: dead.ids, upstream=upstream, filter_=packet_rules)
+
+
+def _standby_keeper(core: NodeCore, fsm: StateMachine, dead: DeadNodes) -> StandbyController:
+    return StandbyController(
+        fsm,
+        cluster_id=core.identity.cluster_id,
+        node_id=core.node_id,
+        dead=lambda: dead.ids,
+        identity=core.config.data_dir / IDENTITY_FOLDER,
+        path=socket_path(),
+    )
+
+
+def _overlay(core: NodeCore, names: NameService, prober: Prober) -> Overlay | None:
+    """Build the overlay network, or return None if this node does not use it."""
+    if core.facts.overlay is OverlayMode.OFF or not isinstance(core.engine, DockerEngine):
+        return None
+    return Overlay(
+        node_id=core.node_id,
+        fsm=core.fsm,
+        networks=core.engine.networks,
+        kernel=HostKernel(keys.load_or_create(core.config.data_dir)),
+        labels=labels.own_labels(core.identity.cluster_id, core.node_id),
+        names=names,
+        probes=prober,
+        rule_store=rule_store.FileRuleStore(core.config.data_dir),
+    )

@@ -1,0 +1,99 @@
+"""The daemon components that run build-and-deploy pipelines."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from consensus.model.deployment import DeploymentStatus
+from consensus.model.pipeline import Pipeline
+from consensus.queries.apps.image_policy import list_policies
+from consensus.queries.namespaces import map_namespaces
+from consensus.store.names import find_or_make_key
+from hivemind.node.components.images import ImageComponents
+from hivemind.node.core import NodeCore
+from hivemind.node.git.stack_deploys import StackDeploys
+from hivemind.node.secret_reader import SecretReader
+from runtime.data_mounts.memory_folder import node_memory_folder
+from runtime.engine.docker.engine import DockerEngine
+from runtime.node.conditions import NodeConditions
+from runtime.pipelines.logs import READ_LOG, RunLogs
+from runtime.pipelines.notifier import Notifier
+from runtime.pipelines.poller import POLL_ONCE, PipelinePoller
+from runtime.pipelines.poster import Poster
+from runtime.pipelines.runner import PipelineRunner, record_progress
+from runtime.pipelines.tools import Tools
+from runtime.supervision.supervisor import Component
+from runtime.user_urls import UserUrls
+
+
+class PipelineComponents:
+    def __init__(
+        self,
+        core: NodeCore,
+        images: ImageComponents,
+        conditions: NodeConditions,
+        secrets: SecretReader,
+        urls: UserUrls,
+        caught_up: Callable[[], Awaitable[None]],
+    ) -> None:
+        fsm, run_logs = core.fsm, RunLogs(core.config.data_dir / "pipeline-logs")
+        core.nodes.serve(READ_LOG, lambda request: run_logs.read(request.run_id, request.offset))
+        self.stacks = StackDeploys(fsm, secrets.open)
+        tools = _tools(core, images, run_logs, conditions, secrets, urls)
+        notifier = Notifier(
+            fsm, Poster(urls), node_id=core.node_id, secret=secrets.value, logs=run_logs, report=tools.report
+        )
+        self._runner = PipelineRunner(fsm, tools, notifier, caught_up, self.stacks)
+        self._poller = PipelinePoller(fsm, tools, core.proposer, caught_up)
+        core.nodes.serve(POLL_ONCE, self._poller.poll_once)
+
+    def list_components(self) -> list[Component]:
+        return [
+            Component("pipelines", self._runner.run, outbound=True),
+            Component("pipeline-polling", self._poller.run, outbound=True),
+        ]
+
+
+def _tools(
+    core: NodeCore,
+    images: ImageComponents,
+    logs: RunLogs,
+    conditions: NodeConditions,
+    secrets: SecretReader,
+    urls: UserUrls,
+) -> Tools:
+    def architectures(namespace: str, image: str) -> list[str]:
+        held = core.fsm.state.find_held_image(image, namespace)
+        return [] if held is None else held.architectures
+
+    def rollout(pipeline: Pipeline) -> str:
+        state = core.fsm.state
+        app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
+        found = None if app is None else state.find_deployment(app)
+        # Ignore a paused rollout, because it waits for a user.
+        return found.id if found and found.status.active and found.status is not DeploymentStatus.PAUSED else ""
+
+    def needs_scan(namespace: str) -> bool:
+        return any(policy.enforce for policy in list_policies(core.fsm.state, namespace))
+
+    engine = core.engine
+    return Tools(
+        node_id=core.node_id,
+        folder=core.config.data_dir / "pipelines",
+        memory=node_memory_folder(core.identity.cluster_id, f"{core.node_id}-pipelines"),
+        workspaces=engine.workspaces if isinstance(engine, DockerEngine) and core.engine_is_local else None,
+        pulls=images.pulls,
+        builder=images.builder,
+        logs=logs,
+        limits=images.step_limits,
+        architectures=architectures,
+        secret=secrets.value,
+        report=partial(record_progress, core.proposer),
+        rollout=rollout,
+        needs_scan=needs_scan,
+        scan=images.scans.scan,
+        watch=core.fsm.watch,
+        conditions=conditions,
+        urls=urls,
+    )

@@ -1,0 +1,298 @@
+"""The composition root: builds all of a node's component groups and connects them.
+
+    peer channel ─┬─ raft ── machine ── proposer ─┬─ api
+    gossip ───────┘                               ├─ agent ── engine
+                                                  ├─ mesh
+                                                  └─ orchestrator (acts where this node leads)
+
+Nothing runs yet: `Daemon` (daemon.py) starts and stops the components.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from api.restores.contents import collect_contents
+from consensus import clock
+from consensus.model.setting import section_of
+from consensus.model.tls_settings import TlsSettings
+from hivemind.api_server.server import ApiServer
+from hivemind.api_server.tls import ApiCertificates
+from hivemind.backups.driver import BackupDriver
+from hivemind.backups.run import RunDeps
+from hivemind.backups.verify_driver import RestoreTestDriver
+from hivemind.cluster.orchestrator_deps import CpuCounters, LeaderRaft, LogTailReader
+from hivemind.credentials.token_keys import TokenKeys
+from hivemind.node.components.addresses import AddressComponents
+from hivemind.node.components.api_deps import make_api_deps
+from hivemind.node.components.certificates import CertificateComponents
+from hivemind.node.components.cloud import CloudComponents
+from hivemind.node.components.cluster import ClusterComponents
+from hivemind.node.components.containers import ContainerComponents
+from hivemind.node.components.exports import ExportComponents, Tracing
+from hivemind.node.components.host import HostComponents
+from hivemind.node.components.images import ImageComponents
+from hivemind.node.components.installation import InstallationComponents
+from hivemind.node.components.keys import KeyComponents
+from hivemind.node.components.network import NetworkComponents
+from hivemind.node.components.pipelines import PipelineComponents
+from hivemind.node.components.proxy import ProxyComponents
+from hivemind.node.components.recovery import RecoveryComponents
+from hivemind.node.core import NodeCore
+from hivemind.node.monitors.node_metrics import make_metrics
+from hivemind.observability.address_metrics import collect_address_metrics
+from hivemind.observability.export_metrics import collect_export_metrics
+from hivemind.orchestrator.alerts.misplaced_data_alerts import MisplacedDataWatcher
+from hivemind.orchestrator.alerts.owner_alerts import OwnerWatcher
+from hivemind.orchestrator.alerts.reference_alerts import ReferenceWatcher
+from hivemind.orchestrator.apps.image_updates import ImageWatcher
+from hivemind.orchestrator.config import OrchestratorConfig
+from hivemind.orchestrator.deps import Deps as OrchestratorDeps
+from hivemind.orchestrator.loop import Orchestrator
+from hivemind.orchestrator.volumes.controller import VolumeController
+from hivemind.orchestrator.volumes.growth import ReplicaGrowth
+from hivemind.reboots.controller import RebootController
+from hivemind.reboots.machine import MachineRebooter
+from hivemind.recovery.project_snapshot import add_project
+from hivemind.stack_drivers.deploys import DeployDriver
+from hivemind.stack_drivers.restores import RestoreDriver
+from hivemind.upgrade.upgrader import Upgrader
+from membership import Membership
+from runtime.addresses.listeners import AddressChanges
+from runtime.agent_config import AgentConfig, choose_parallel_starts
+from runtime.backups.clusters.saved_states import check_newest
+from runtime.backups.images import load_images, store_images
+from runtime.container_gateway.client import ContainerGateway
+from runtime.engine.docker.engine import DockerEngine
+from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
+from runtime.proxy.sync import sync_proxies
+from runtime.supervision.supervisor import Component
+from runtime.user_urls import UserUrls
+
+
+class Components:
+    """All components of a node, connected to each other. The daemon supervises those that `list_components` returns."""
+
+    def __init__(self, core: NodeCore, membership: Membership) -> None:
+        config = core.config
+        PRIVATE_CAS.set(
+            PrivateCas(lambda: section_of(core.fsm.state.settings, TlsSettings).trusted_ca, config.data_dir / "trusted")
+        )
+        self.membership = membership
+        self.cluster = cluster = ClusterComponents(
+            core,
+            membership,
+            hand_over=lambda: self.images.upkeep.hand_over(),
+            unreported=lambda: self.containers.agent.unreported,
+        )
+        self.keys = keys = KeyComponents(core)
+        self.host = HostComponents(core)
+        self.installation = InstallationComponents(core, refresh_facts=self.host.fact_keeper.refresh_soon)
+        caught_up, conditions, secrets = cluster.view.caught_up, self.host.conditions, keys.secrets
+        urls = UserUrls(config.allowed_targets, self._is_app_port)
+        agent_config = AgentConfig(
+            offline_start_after_s=config.offline_start_after_s,
+            parallel_starts=choose_parallel_starts(core.facts.cpu_cores),
+        )
+        tracing = Tracing(core, secrets)
+
+        self.network: NetworkComponents = NetworkComponents(
+            core,
+            membership,
+            conditions,
+            caught_up,
+            unreported=lambda: self.containers.agent.unreported,
+            members_changed=cluster.members.changed,
+            ping_daemon=cluster.ping,
+            drained=lambda task_id: self.proxy.drain.wait(task_id),
+        )
+        self.certificates = CertificateComponents(core, keys.data_keys, keys.member_keys, secrets)
+        self.images: ImageComponents = ImageComponents(
+            core, keys.logins, conditions, caught_up, parallel_pulls=agent_config.parallel_pulls
+        )
+        self.pipelines = PipelineComponents(core, self.images, conditions, secrets, urls, caught_up)
+        token_key = TokenKeys(cluster.view.agreed_cluster, keys.member_keys).current
+        self.proxy = ProxyComponents(
+            core, self.network.traffic, self.certificates, secrets, conditions, caught_up, token_key
+        )
+        self.addresses = AddressComponents(core, self.proxy.driver, caught_up)
+        self.containers: ContainerComponents = ContainerComponents(
+            core,
+            membership,
+            caught_up,
+            keys=keys,
+            network=self.network,
+            images=self.images,
+            proxy=self.proxy,
+            tracing=tracing,
+            conditions=conditions,
+            urls=urls,
+            agent_config=agent_config,
+        )
+        self.images.connect_backups(core, keys.logins, self.containers.repositories)
+        self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway)
+        keeper = VolumeController(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
+        self._keep_volumes = partial(keeper.run, safe_mode=config.safe_mode)
+        self._growth = ReplicaGrowth(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes)
+        self._reboots = RebootController(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
+        self._machine = MachineRebooter(
+            core.fsm, core.nodes, daemon=core.boot_id, command=config.reboot_command, safe_mode=config.safe_mode
+        )
+        self.cloud = CloudComponents(
+            core, secrets, cluster.view.agreed_cluster, keys.member_keys, urls, membership, caught_up
+        )
+
+        figures = make_metrics(core, membership, cluster, self.network, self.containers, self.images, self.proxy)
+        self.exports = ExportComponents(
+            core, tracing, figures.render, self.containers.local, secrets, urls, caught_up, cluster.quorum
+        )
+        figures.add("network", collect_address_metrics(self.addresses.holder.list_held))
+        figures.add("health", collect_export_metrics(self.exports.on_nodes.here))
+        deps = make_api_deps(
+            core,
+            membership,
+            cluster=cluster,
+            keys=keys,
+            containers=self.containers,
+            images=self.images,
+            certificates=self.certificates.uploads,
+            exports=self.exports.on_nodes,
+            cloud=self.cloud.providers,
+            tracer=tracing.requests,
+            figures=figures,
+            installer=self.installation.installer,
+            urls=urls,
+            run_key=self.pipelines.stacks.key,
+        )
+        self._image_watcher = ImageWatcher(
+            core.fsm,
+            core.leader_proposer,
+            LeaderRaft(core.raft),
+            resolve=deps.resolve_image,
+            compare=deps.compare_images,
+            scan=self.images.scans.scan,
+            wall_s=clock.now_s,
+        )
+        backup_deps = RunDeps(
+            fsm=core.fsm,
+            nodes=core.nodes,
+            repositories=self.containers.repositories,
+            collect=partial(collect_contents, deps),
+            store_images=lambda repository, versions: store_images(repository, self.images.content, versions),
+            add_project=add_project,
+        )
+        self._recovery = RecoveryComponents(
+            core, self.containers.repositories.open, self.images.content, keys.member_keys
+        )
+        self._backup_driver = BackupDriver(backup_deps, core.leader_proposer, LeaderRaft(core.raft))
+        self._owner_watcher = OwnerWatcher(core.fsm, core.leader_proposer, LeaderRaft(core.raft), wall_s=clock.now_s)
+        self._reference_watcher = ReferenceWatcher(
+            core.fsm, core.leader_proposer, LeaderRaft(core.raft), keys.secret_values.open, wall_s=clock.now_s
+        )
+        self._misplaced_data_watcher = MisplacedDataWatcher(
+            core.fsm, core.proposer, LeaderRaft(core.raft), keys.secret_values.open, wall_s=clock.now_s
+        )
+        tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
+        if tls is not None:
+            keys.ca_rotator.renew_api = tls.renew
+        self.api = ApiServer(
+            config,
+            deps,
+            tls,
+            self.images.registry,
+            self.proxy.api_connections,
+            self.pipelines.stacks.api_connections,
+            AddressChanges(core.fsm),
+        )
+        self._restore_driver = RestoreDriver(
+            core.node_id,
+            self.api.services,
+            core.leader_proposer,
+            LeaderRaft(core.raft),
+            lambda access, versions: load_images(
+                self.containers.repositories.open(access), self.images.content, versions
+            ),
+            lambda: sync_proxies(core.nodes, core.fsm.state),
+        )
+        self._verify_driver = RestoreTestDriver(
+            self.api.services,
+            core.leader_proposer,
+            LeaderRaft(core.raft),
+            self.images.pulls.is_in_registry if isinstance(core.engine, DockerEngine) else None,
+            check_newest,
+        )
+        self._deploy_driver = DeployDriver(
+            self.api.services, core.leader_proposer, LeaderRaft(core.raft), LogTailReader(self.containers.gateway)
+        )
+        self.upgrader = Upgrader(
+            core.fsm,
+            core.raft,
+            core.nodes,
+            config.data_dir,
+            proposer=core.proposer,
+            read_barrier=cluster.view.read_barrier,
+            get_public_key_pin=lambda: None if tls is None else tls.public_key_pin(),
+        )
+
+    def list_components(self) -> list[Component]:
+        """Return the components that start before the API, in start order."""
+        return [
+            # Start first: if the previous daemon was killed, its volume leases are about to expire.
+            Component("fences", partial(self.containers.fences.run, self.containers.agent), optional=False),
+            *self.cluster.list_components(),
+            *self.network.list_early_components(),
+            Component("agent", self.containers.agent.run),
+            *self.host.list_components(),
+            *self.installation.list_components(),
+            *self.network.list_components(),
+            Component("orchestrator", self.orchestrator.run),
+            Component("stack-deploys", self._deploy_driver.run),
+            Component("restores", self._restore_driver.run),
+            Component("restore-tests", self._verify_driver.run),
+            Component("volume-groups", self._keep_volumes, optional=False),
+            Component("replica-growth", self._growth.run),
+            Component("image-updates", self._image_watcher.run, outbound=True),
+            Component("stack-backups", self._backup_driver.run, outbound=True),
+            Component("owners", self._owner_watcher.run),
+            Component("reference-alerts", self._reference_watcher.run),
+            Component("misplaced-data-alerts", self._misplaced_data_watcher.run),
+            Component("reboots", self._reboots.run),
+            Component("reboot-command", self._machine.run),
+            *self.containers.list_components(),
+            *self.certificates.list_components(),
+            *self.images.list_components(),
+            *self._recovery.list_components(),
+            *self.pipelines.list_components(),
+            *self.proxy.list_components(),
+            *self.addresses.list_components(),
+            *self.exports.list_components(),
+            *self.cloud.list_components(),
+            *self.keys.list_components(),
+            Component("upgrade", self.upgrader.run, optional=False),
+        ]
+
+    def _is_app_port(self, port: int, ipv6: bool) -> bool:
+        """Return whether this node has opened the TCP port for apps, on IPv6 if `ipv6` is set and otherwise on IPv4."""
+        return self.network.mesh.has_opened(port, ipv6) or self.proxy.has_opened(port)
+
+
+def _make_orchestrator(core: NodeCore, cluster: ClusterComponents, containers: ContainerGateway) -> Orchestrator:
+    config = core.config
+    return Orchestrator(
+        OrchestratorDeps(
+            self_id=core.node_id,
+            fsm=core.fsm,
+            proposer=core.leader_proposer,
+            raft=LeaderRaft(core.raft),
+            members=cluster.members,
+            ping=cluster.ping,
+            cpu_times=CpuCounters(core.nodes),
+            last_lines=LogTailReader(containers),
+        ),
+        OrchestratorConfig(
+            lost_after_s=config.lost_after_s,
+            restart_grace_s=config.restart_grace_s,
+            voter_grace_s=config.voter_grace_s,
+            deploy_watch_s=config.deploy_watch_s,
+        ),
+    )

@@ -1,0 +1,94 @@
+"""Alerts on replication lag: watches the mirrors (replicas on other nodes) of the volumes this node writes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+import trio
+
+from consensus import clock
+from consensus.commands import RaiseAlert, ResolveAlert
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.copy_record import live_id
+from consensus.model.namespace import short
+from consensus.model.volume_group import Mirror, VolumeGroup
+from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.volume_groups import merge_policies
+from consensus.replica.background_proposals import try_commands
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from runtime.volumes.mirrors.node import NodeMirrors
+from runtime.volumes.mirrors.sender import Link
+
+CHECK_INTERVAL_S = 2.0
+REFRESH_S = 60.0
+"""How often the causes shown in active alerts are updated. Each update is a Raft log entry."""
+FAILING_S = 15.0
+"""How long a replication link may fail before it alerts, whatever `max_loss` is. A daemon restart is shorter."""
+MIN_LAG_THRESHOLD_S = 10.0
+"""Lower limit for the lag threshold. With a smaller `max_loss`, single slow rounds would make the alert flap."""
+_KIND = AlertKind.COPY_LATE
+
+
+def plan(
+    state: State, links: Iterable[tuple[VolumeGroup, Link]], now_s: float, *, refresh: bool
+) -> Iterator[RaiseAlert | ResolveAlert]:
+    """Yield the commands that bring the lag alerts in line with the state of the replication links.
+
+    `now_s` is on the same clock as the links. Alerts about former mirrors are resolved by the leader.
+    """
+    for group, link in links:
+        if is_lost_or_removed(state, link.node_id) or any(name not in state.volumes for name in group.keys):
+            continue
+        limit_s = max(merge_policies(state, group.volumes).max_loss_s, MIN_LAG_THRESHOLD_S)
+        cause = _find_cause(group, link, now_s, limit_s)
+        # A link that has only just started does not prove yet that the mirror has recovered.
+        if cause or (link.delivered is not None and not link.problem):
+            problem = _describe(group, link.node_id, cause) if cause else None
+            yield from reconcile_alert(
+                state, _KIND, live_id(group.volumes[0], link.node_id), problem, clock.now_s(), refresh=refresh
+            )
+
+
+def _find_cause(group: VolumeGroup, link: Link, now_s: float, limit_s: float) -> str:
+    """Return why the mirror is lagging, or "" if it is not."""
+    is_behind = now_s - (link.began_s if link.delivered is None else link.delivered.at_s) > limit_s
+    if link.problem:
+        return link.problem if is_behind or link.failed_s - link.failing_s > FAILING_S else ""
+    if now_s - link.heard_at_s > limit_s:
+        return f"node {link.node_id} has not responded for more than {limit_s:g} s"
+    # An initial full copy has no time limit, and a rebuild has its own alert.
+    if is_behind and not link.rebuilding and Mirror(link.node_id, current=True) in group.mirrors:
+        return f"it is more than {limit_s:g} s behind, because the data changes faster than it can be sent"
+    return ""
+
+
+def _describe(group: VolumeGroup, node_id: str, cause: str) -> Problem:
+    names = ", ".join(f"{group.namespace}/{short(name)}" for name in group.volumes[:3])
+    more = f" and {len(group.keys) - 3} more" if len(group.keys) > 3 else ""
+    message = (
+        f"the replica of volume{'s' * (len(group.keys) > 1)} {names}{more} on node {node_id} is lagging: {cause}. If"
+        f" node {group.writer} is lost now, the newer data is lost with it (`hivemind help volume-copies`)"
+    )
+    return Problem(Severity.WARNING, f"volume/{group.volumes[0]}", message)
+
+
+class MirrorWatch:
+    def __init__(self, fsm: StateMachine, proposer: Proposer, mirrors: NodeMirrors) -> None:
+        self._fsm = fsm
+        self._proposer = proposer
+        self._mirrors = mirrors
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        refresh_at_s = -float("inf")
+        while True:
+            await self._mirrors.wait_for_groups()
+            await trio.sleep(CHECK_INTERVAL_S)
+            now_s = trio.current_time()
+            commands = list(plan(self._fsm.state, self._mirrors.list_links(), now_s, refresh=now_s >= refresh_at_s))
+            if commands:
+                refresh_at_s = now_s + REFRESH_S
+            await try_commands(self._proposer, commands)

@@ -1,0 +1,235 @@
+"""Raises and resolves alerts about failing apps, failed rollouts, and lost or degraded nodes.
+
+An alert is resolved when its cause is gone. All failing replicas of an app share one alert, whose message counts them
+and gives their reasons.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+
+from consensus.commands import RaiseAlert, ResolveAlert
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.app import App
+from consensus.model.component_alerts import list_failing_components, name_subject, split_subject
+from consensus.model.copy_record import live_id
+from consensus.model.namespace import format_for_command
+from consensus.model.node import ConditionKind, NodeStatus
+from consensus.model.task import Health, Task, TaskState
+from consensus.queries.alerts import Problem, reconcile_alert, reconcile_alerts
+from consensus.queries.network.domain_health import (
+    describe_domain_problem,
+    list_likely_causes,
+    list_persistent_problems,
+)
+from consensus.queries.nodes.drain import omit_waiting_successors
+from consensus.queries.volumes.copy_records import is_lost_or_removed, is_member, list_full_volumes
+from consensus.queries.volumes.volume_groups import list_unwatched_copies
+from consensus.store import lookups
+from consensus.store.state import State
+from hivemind.orchestrator.alerts import job_alerts
+from runtime.supervision.error_boundary import collect
+
+_APP_ALERT_KINDS = (AlertKind.APP_FAILING, AlertKind.ROLLOUT_FAILED, AlertKind.DATA_LEFT_BEHIND, AlertKind.SITE_FAILING)
+_ALERT_KIND_BY_CONDITION = {
+    ConditionKind.ENGINE_UNAVAILABLE: AlertKind.ENGINE_UNAVAILABLE,
+    ConditionKind.DISK_FULL: AlertKind.DISK_FULL,
+    ConditionKind.UNREACHABLE: AlertKind.NODE_UNREACHABLE,
+    ConditionKind.PORT_CLOSED: AlertKind.PORT_CLOSED,
+    ConditionKind.DOMAINS_CLOSED: AlertKind.DOMAINS_CLOSED,
+    ConditionKind.NO_ISOLATION: AlertKind.NO_ISOLATION,
+}
+_NODE_ALERT_KINDS = (AlertKind.NODE_LOST, *_ALERT_KIND_BY_CONDITION.values())
+
+STEADY_S = 10.0
+"""How long a restarted replica must serve before its app's alert is resolved.
+
+Otherwise a crash loop's alert would be resolved and raised again with each restart.
+"""
+REFRESH_S = 5.0
+"""Interval at which active alerts' messages are updated. Saves log entries when replicas fail one by one."""
+RECHECK_S = 0.5
+"""Minimum interval for rechecking the alerts of unchanged apps, which can resolve through time alone."""
+_CRASH_LOOP_RESTARTS = 2
+"""The number of restarts from which a replica's exit counts as part of a crash loop."""
+_MAX_REASONS = 3
+
+
+def plan(
+    state: State, apps: Iterable[str], wall_s: float, *, refresh: bool = True, recheck: bool = True
+) -> list[RaiseAlert | ResolveAlert]:
+    """Return commands that raise, update and resolve the alerts about `apps` and about all nodes.
+
+    If `recheck` is true, also check all other apps that have an alert. If `refresh` is false, existing alerts keep
+    their messages. `wall_s` is Unix time.
+    """
+
+    def plan_app(name: str) -> Iterator[RaiseAlert | ResolveAlert]:
+        app = state.apps.get(name)
+        failing = None if app is None else _app_problem(state, app)
+        if failing is None and app is not None and not _is_steady(state, app, wall_s):
+            failing = _raised_problem(state, AlertKind.APP_FAILING, name)
+        failed_rollout = None if app is None else _rollout_problem(state, app)
+        yield from reconcile_alert(state, AlertKind.APP_FAILING, name, failing, wall_s, refresh=refresh)
+        # An app without a working replica already has an alert, so skip the one about its site.
+        is_down = failing is not None and failing.severity is Severity.CRITICAL
+        site = None if app is None or is_down else _site_problem(state, app)
+        yield from reconcile_alert(state, AlertKind.SITE_FAILING, name, site, wall_s, refresh=refresh)
+        yield from reconcile_alert(state, AlertKind.ROLLOUT_FAILED, name, failed_rollout, wall_s, refresh=refresh)
+        yield from reconcile_alert(
+            state, AlertKind.DATA_LEFT_BEHIND, name, _data_problem(state, name), wall_s, refresh=refresh
+        )
+
+    unalerted = (
+        app
+        for app in state.list_terms(lookups.FAILING_DOMAINS_BY_APP)
+        if AlertKind.SITE_FAILING.id_of(app) not in state.alerts
+    )
+    commands = collect("app", sorted({*apps, *unalerted, *(apps_with_alerts(state) if recheck else ())}), plan_app)
+    commands += reconcile_alerts(state, _NODE_ALERT_KINDS, dict(_node_problems(state)), wall_s, refresh=refresh)
+    # Each node resolves the alerts about its own components. Do it here for nodes that are gone.
+    for node_id, part in list_failing_components(state.list_alerts(AlertKind.PART_FAILED)):
+        if node_id not in state.nodes:
+            commands.append(ResolveAlert(AlertKind.PART_FAILED.id_of(name_subject(node_id, part))))
+    for alert in state.list_alerts(AlertKind.NODE_PROBLEM):
+        if not is_member(state, split_subject(alert.topic[1])[0]):
+            commands.append(ResolveAlert(alert.id))
+    # Likewise for full volumes, which nobody measures while their node is unreachable.
+    for volume, node_id in list_full_volumes(state):
+        if is_lost_or_removed(state, node_id):
+            commands.append(ResolveAlert(AlertKind.VOLUME_FULL.id_of(live_id(volume, node_id))))
+    commands += [ResolveAlert(alert.id) for alert in list_unwatched_copies(state)]
+    return [*commands, *job_alerts.plan_deleted(state)]
+
+
+def apps_with_alerts(state: State) -> Iterator[str]:
+    """Yield the names of the apps that have an alert, once per alert."""
+    for kind in _APP_ALERT_KINDS:
+        yield from (state.alerts[key].topic[1] for key in state.get_members(lookups.ALERTS_BY_KIND, kind))
+
+
+def _raised_problem(state: State, kind: AlertKind, subject: str) -> Problem | None:
+    alert = state.alerts.get(kind.id_of(subject))
+    return None if alert is None else Problem(alert.severity, alert.resource, alert.message)
+
+
+def _node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Problem]]:
+    """Yield the nodes' problems, keyed by (alert kind, node id).
+
+    A lost node's conditions are omitted, because its last report is outdated.
+    """
+    for node in state.nodes.values():
+        if node.status is NodeStatus.LOST:
+            message = (
+                f"node {node.id} is lost: {node.status_message}; check the machine and its network, or only if it is"
+                f" permanently gone, remove it with `hivemind node rm {node.id} --force`"
+            )
+            yield (AlertKind.NODE_LOST, node.id), Problem(Severity.CRITICAL, f"node/{node.id}", message)
+        if node.holds_tasks:
+            # Missing support for memory limits is not a failure: deploys warn the users who set a limit.
+            for condition in (each for each in node.conditions if each.kind in _ALERT_KIND_BY_CONDITION):
+                is_critical = condition.kind.stops_work or condition.kind is ConditionKind.NO_ISOLATION
+                severity = Severity.CRITICAL if is_critical else Severity.WARNING
+                message = f"node {node.id}: {condition.message}"
+                if condition.kind is ConditionKind.ENGINE_UNAVAILABLE:
+                    message += "; start the engine on that machine, usually with `systemctl start docker`"
+                yield (_ALERT_KIND_BY_CONDITION[condition.kind], node.id), Problem(severity, f"node/{node.id}", message)
+
+
+def _list_desired_tasks(state: State, app: App) -> list[Task]:
+    return [task for task in state.list_app_tasks(app.name) if task.wanted]
+
+
+def _app_problem(state: State, app: App) -> Problem | None:
+    tasks = omit_waiting_successors(state, _list_desired_tasks(state, app))
+    failing = [task for task in tasks if _is_failing(task)]
+    if not failing:
+        return None
+    reasons = sorted({task.message or task.placement_message or task.health.value for task in failing})
+    serving = any(task.serving for task in tasks)
+    return Problem(
+        Severity.WARNING if serving else Severity.CRITICAL,
+        f"app/{app.name}",
+        f"{len(failing)} of {len(tasks)} replicas of {app.name} fail: {'; '.join(reasons[:_MAX_REASONS])}",
+    )
+
+
+def _site_problem(state: State, app: App) -> Problem | None:
+    """Return the first persistent error of the app's routes, or None.
+
+    For a pull request preview it is only a warning, because it concerns only the request's author.
+    """
+    found = list(list_persistent_problems(state, app.name))
+    if not found:
+        return None
+    others = len({domain for domain, _ in found}) - 1
+    argument = format_for_command(app.name, app.spec.namespace)
+    requests = f"hivemind app requests {argument}" + ("" if found[0][1].is_slow else " --status 5xx")
+    causes = "".join(f"; {cause}" for cause in islice(list_likely_causes(state, app), _MAX_REASONS))
+    message = (
+        f"{describe_domain_problem(*found[0])}{f', and {others} more of its domains' if others else ''}{causes}; see the"
+        f" requests with `{requests}`, and the app's latest logs with `hivemind logs {argument} --tail 20`"
+    )
+    is_preview = app.spec.namespace in state.previews
+    return Problem(Severity.WARNING if is_preview else Severity.CRITICAL, f"app/{app.name}", message)
+
+
+def _is_failing(task: Task) -> bool:
+    """Return whether a replica is unhealthy, unready, crash-looping, unschedulable, or has failed to start.
+
+    A replica that will not be restarted after a failure also counts.
+    """
+    status = task.status
+    if task.node_id is None and not status.final:
+        # A replica that waits for another app has not failed. That app has its own alert.
+        return task.is_unschedulable
+    if task.health in (Health.UNHEALTHY, Health.UNREADY) or status.has_wrong_port or status.keeps_crashing:
+        return True
+    loops = status.unexpected_restarts >= _CRASH_LOOP_RESTARTS
+    if status.state is TaskState.FAILED:
+        return loops or status.final or status.started_at_s is None
+    if status.state < TaskState.RUNNING:
+        # Between two runs of a crash loop.
+        return loops
+    return status.state is TaskState.COMPLETED and loops and not status.final
+
+
+def _is_steady(state: State, app: App, wall_s: float) -> bool:
+    """Whether all restarted replicas have served for STEADY_S."""
+    for task in _list_desired_tasks(state, app):
+        if task.status.unexpected_restarts == 0 or task.status.final:
+            continue
+        if task.serving_since_s is None or wall_s - task.serving_since_s < STEADY_S:
+            return False
+    return True
+
+
+def _data_problem(state: State, app: str) -> Problem | None:
+    """Return a problem if replicas had to leave anonymous volumes behind, or None.
+
+    It lasts until a user deletes those volumes or mounts them by name.
+    """
+    row = state.app_volumes.get(app)
+    if row is None or not row.left_behind:
+        return None
+    named = {mount.name for mount in state.apps[app].spec.all_volumes}
+    left = [state.volumes[name] for name in row.left_behind if name in state.volumes and name not in named]
+    if not left:
+        return None
+    places = ", ".join(f"{volume.name} on {volume.node_id}" for volume in left[-_MAX_REASONS:])
+    more = f" and {len(left) - _MAX_REASONS} more" if len(left) > _MAX_REASONS else ""
+    message = (
+        f"replicas of {app} are running without their previous data, which is still in volume {places}{more}: mount it"
+        " by name to use it again, or delete it with `hivemind volume rm"
+        f" {format_for_command(left[-1].name, left[-1].namespace)}`"
+    )
+    return Problem(Severity.WARNING, f"app/{app}", message)
+
+
+def _rollout_problem(state: State, app: App) -> Problem | None:
+    deployment = state.deployments.get(app.failed_rollout)
+    if deployment is None:
+        return None
+    message = f"deployment {deployment.id} of {app.name} failed: {deployment.message}"
+    return Problem(Severity.WARNING, f"deployment/{deployment.id}", message)

@@ -1,0 +1,71 @@
+"""Computes the surge and unavailability limits for replacing an app's replicas."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.model.app import App
+from consensus.model.deployment import Deployment, DeploymentStatus
+from consensus.model.strategy import RollingUpdate, Simple, Strategy, resolve_replica_count
+from consensus.queries.apps.progress import is_within_ratio
+from consensus.queries.apps.singletons import is_singleton
+from consensus.store.state import State
+
+
+class Limits(Struct, frozen=True):
+    """How far a rollout may deviate from the desired number of replicas.
+
+    Attributes:
+        surge: how many replicas may run above the desired number.
+        unavailable: how many replicas below the desired number may be serving.
+        stop_first: whether an old replica stops before its replacement starts.
+        give_way: whether an old replica stops if there is no capacity for its replacement.
+        accept_failing: whether an old replica stops even though its replacement is failing.
+    """
+
+    surge: int = 1
+    unavailable: int = 0
+    stop_first: bool = False
+    give_way: bool = False
+    accept_failing: bool = False
+
+
+def limits_of(state: State, app: App, deployment: Deployment | None) -> Limits:
+    """Return the limits of the deployment's strategy. Restarts and drains replace one replica at a time.
+
+    Replicas that must not run twice (`keep_lost`) stop first, and so does a singleton that is restarted. In a drain, a
+    singleton stays until its replacement is serving, because there may be no node for the replacement.
+    """
+    if deployment is None:
+        stops_first = app.spec.keep_lost or _restarts_singleton(state, app)
+        return Limits(0, 1, stop_first=True) if stops_first else Limits()
+    replicas = max(1, app.spec.replicas)
+    back = deployment.status is DeploymentStatus.ROLLING_BACK
+    strategy = deployment.strategy
+    if deployment.forced or isinstance(strategy, Simple):
+        return Limits(0, replicas, stop_first=True)
+    accept = not back and (strategy.failure_action == "continue" or is_within_ratio(state, app, deployment))
+    # A replica that has completed counts as failing, too.
+    accept = accept or (deployment.one_shot and not back)
+    if app.spec.keep_lost and not _starts_first(strategy):
+        stops = RollingUpdate(order="stop-first", max_unavailable=getattr(strategy, "max_unavailable", None))
+        return Limits(0, stops.at_once(replicas)[1], stop_first=True, give_way=back, accept_failing=accept)
+    if isinstance(strategy, RollingUpdate):
+        surge, unavailable = strategy.at_once(replicas)
+        if app.spec.min_available is not None:
+            unavailable = min(unavailable, app.spec.replicas - app.spec.min_available_count)
+            # If no replica may be missing, only an additional one allows progress.
+            surge = surge or (0 if unavailable else 1)
+        return Limits(surge, unavailable, strategy.stop_first, give_way=back, accept_failing=accept)
+    return Limits(max(1, resolve_replica_count("25%", replicas, up=True)), 0, give_way=back, accept_failing=accept)
+
+
+def _restarts_singleton(state: State, app: App) -> bool:
+    return is_singleton(state, app, app.spec, app.spec.update_strategy) and any(
+        task.generation < app.generation for task in state.list_app_tasks(app.name)
+    )
+
+
+def _starts_first(strategy: Strategy) -> bool:
+    """Return whether the user explicitly asked for new replicas to start before old ones stop."""
+    return isinstance(strategy, RollingUpdate) and (strategy.order == "start-first" or bool(strategy.max_surge))

@@ -1,0 +1,35 @@
+"""Restarts an app after a dependency restarts, if its `depends_on` entry has `restart` set.
+
+See `consensus/followed_apps`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from consensus.commands import RestartApp
+from consensus.queries.apps.followed_apps import list_followed, must_restart
+from consensus.store.state import State
+from runtime.supervision.error_boundary import catch_and_report, collect
+
+
+class DependentRestarts:
+    """Caches the restart dependencies of apps, so that changes to unrelated apps need no search."""
+
+    def __init__(self) -> None:
+        self._followed: dict[str, frozenset[str]] = {}
+
+    def plan(self, state: State, changed: Iterable[str]) -> list[RestartApp]:
+        """Return the restarts that are due. `changed` holds the apps that were written since the last call."""
+        changed = frozenset(changed)
+        for name in changed:
+            self._followed.pop(name, None)
+            with catch_and_report(f"app {name}"):
+                app = state.apps.get(name)
+                if app is not None and app.spec.depends_on and (followed := list_followed(app.spec)):
+                    self._followed[name] = frozenset(followed)
+        concerned = [
+            name for name, followed in self._followed.items() if name in changed or not followed.isdisjoint(changed)
+        ]
+        due = collect("app", sorted(concerned), lambda name: [name] if must_restart(state, state.apps[name]) else [])
+        return [RestartApp(name=name) for name in due]

@@ -1,0 +1,235 @@
+"""Rolling replacement of outdated replicas: those of restarted apps, on draining nodes, or of old revisions.
+
+The replacement gets the same slot (replica number). By default it starts first, and the old replica stops once the new
+one is serving. If no node has capacity for the replacement, the old replica stops if the limits allow one to be
+unavailable. Otherwise it stays, and the pending task says why.
+
+A replacement that must be the only writer of a volume starts after the old replica has ended. The old replica then
+stops only once the replacement is ready to start, so nothing stops if the image or a node is missing. No deployment or
+rollback stops a serving replica while no node would accept its replacement.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import chain
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from consensus.commands import CreateTasks, RemoveTasks
+from consensus.model.app import App
+from consensus.model.deployment import DeploymentStatus
+from consensus.model.task import Task
+from consensus.model.wait import AwaitsApps, AwaitsWriter
+from consensus.queries.apps.dependencies import keeps_old_revision, list_awaited
+from consensus.queries.apps.lost_replicas import is_stranded
+from consensus.queries.nodes.drain import awaits_migration, is_held, waits_for_handover
+from consensus.queries.stacks.operations import find_restart_conflict, find_rollback_conflict
+from consensus.queries.volumes.pool_moves import rollout_awaits_move
+from consensus.queries.volumes.writers import awaits_end_of, blocks_other_app
+from consensus.store.state import State
+from hivemind.orchestrator.apps.limits import Limits, limits_of
+from hivemind.orchestrator.apps.replica_sets import ReplicaSet, is_up_to_date, list_replica_sets, runs
+from hivemind.orchestrator.apps.successors import map_irreplaceable
+from hivemind.orchestrator.batches import batched
+from runtime.supervision.error_boundary import collect
+
+
+def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
+    """Return the commands for the next replacement step of each of `apps`."""
+    commands: list[CreateTasks | RemoveTasks] = []
+    for name in sorted(apps):
+        app = state.apps.get(name)
+        if app is not None and not _awaits_other_operation(state, app):
+            limits = limits_of(state, app, state.find_deployment(app))
+            if limits.unavailable and _awaits_apps(state, app):
+                # Old replicas would stop although the new ones cannot start yet, and perhaps never will.
+                limits = replace(limits, unavailable=0)
+            for replica_set in list_replica_sets(state, app):
+                # Let `replicas` remove surplus tasks first, because replacements could change which slots are surplus.
+                if replica_set.surplus:
+                    continue
+                commands += _plan_set(state, app, replica_set, limits)
+    return commands
+
+
+def _awaits_other_operation(state: State, app: App) -> bool:
+    if rollout_awaits_move(state, app):
+        return True
+    return (find_rollback_conflict(state, app) or find_restart_conflict(state, app)) is not None
+
+
+def list_waiting_restarts(state: State, apps: Iterable[str]) -> list[str]:
+    """List the apps whose restart waits for another operation.
+
+    They must be planned again in each round, because the end of that operation does not mark them as changed.
+    """
+
+    def select(name: str) -> list[str]:
+        return [name] if name in state.apps and find_restart_conflict(state, state.apps[name]) else []
+
+    return collect("app", apps, select)
+
+
+def list_dependent_rollouts(state: State) -> list[str]:
+    """List the apps whose deployment can be unblocked by a change to another app, a node or a volume move."""
+
+    def select(name: str) -> list[str]:
+        deployment = state.find_deployment(state.apps[name])
+        if deployment is None:
+            return []
+        old, new = state.apps[name].spec, state.specs[name, deployment.new_revision]
+        may_await_move = state.volume_policies and (old.all_volumes or new.all_volumes)
+        changes_volumes = old.written_volumes.keys() != new.written_volumes.keys()
+        may_await_node = limits_of(state, state.apps[name], deployment).unavailable > 0
+        may_await_turn = deployment.status is DeploymentStatus.ROLLING_BACK
+        return [name] if may_await_move or may_await_turn or new.depends_on or changes_volumes or may_await_node else []
+
+    return collect("app", state.changing_apps, select)
+
+
+def _awaits_apps(state: State, app: App) -> bool:
+    """Return whether the app has serving replicas while its deployment waits for its dependencies."""
+    deployment = state.find_deployment(app)
+    if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
+        return False
+    awaited = list_awaited(state, app.name, deployment.new_revision)
+    return bool(awaited) and any(map(state.serves, state.list_app_tasks(app.name)))
+
+
+class ReplacementProgress(Struct):
+    """The progress of replacing one replica set's outdated (old) tasks with new ones.
+
+    Attributes:
+        finished: old tasks that are no longer needed.
+        blocked: old tasks, grouped by slot, whose replacement finds no node.
+        awaited: old tasks, grouped by slot, whose replacement is waiting only for them to end.
+        candidates: old tasks that may be replaced next.
+        under_way: the number of slots whose replacement is not serving yet.
+        unsettled: whether a replica that has already been replaced is not serving.
+    """
+
+    finished: list[Task] = field(default_factory=list)
+    blocked: list[list[Task]] = field(default_factory=list)
+    awaited: list[list[Task]] = field(default_factory=list)
+    candidates: list[Task] = field(default_factory=list)
+    under_way: int = 0
+    unsettled: bool = False
+
+
+def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -> list[CreateTasks | RemoveTasks]:
+    available = sum(any(map(state.serves, tasks)) for tasks in replica_set.slots.values())
+    # A drain may stop replicas whose successors find no node, as far as `min_available` allows.
+    turnover = _classify_tasks(state, app, replica_set, limits, spare=available - app.spec.min_available_count)
+    turnover.candidates = [
+        task
+        for task in turnover.candidates
+        if not (is_held(state, app, task, available) or waits_for_handover(state, app, task))
+        and not awaits_migration(state, app, task)
+    ]
+    # If a replacement can start only after the old task ends, one replica must be unavailable for a while.
+    to_end = max(0, max(1, limits.unavailable) + available - replica_set.replicas)
+    ending = [old for old in turnover.awaited if not any(is_held(state, app, task, available) for task in old)][:to_end]
+    to_stop = max(0, limits.unavailable + available - replica_set.replicas - len(ending))
+    giving = [] if limits.stop_first else turnover.blocked[:to_stop]
+    stopped, started = _choose_next(state, app, turnover, limits, to_stop - len(giving))
+    gone = [*turnover.finished, *chain.from_iterable(ending), *chain.from_iterable(giving), *stopped]
+    if gone and keeps_old_revision(state, app, app.revision):
+        # The new revision cannot start, so give the old revision's replacements for lost replicas time to start.
+        gone = [task for task in gone if task.revision != app.revision or task.status.final or is_stranded(state, task)]
+    kept = map_irreplaceable(state, app, replica_set, gone)
+    removed = [task.id for task in gone if task.id not in kept]
+    commands: list[CreateTasks | RemoveTasks] = [RemoveTasks(batch) for batch in batched(removed)]
+    for task in started:
+        revision = replica_set.revisions[task.slot]
+        commands.append(CreateTasks(app.name, [task.slot], 0 if revision == app.revision else revision))
+    return commands
+
+
+def _classify_tasks(state: State, app: App, replica_set: ReplicaSet, limits: Limits, spare: int) -> ReplacementProgress:
+    """Classify the old tasks. `spare` is how many may stop even though their replacements find no node."""
+    turnover = ReplacementProgress()
+    for slot, tasks in replica_set.slots.items():
+        revision = replica_set.revisions[slot]
+        new = [task for task in tasks if is_up_to_date(state, task, revision)]
+        old = [task for task in tasks if not is_up_to_date(state, task, revision)]
+        lacks_place = any(task.is_unschedulable for task in new)
+        if not old:
+            turnover.unsettled |= any(task.node_id is not None and not state.serves(task) for task in new)
+        elif _replaced(state, new, limits) or not any(_may_serve(state, task) for task in old):
+            # An old task that is not running receives no requests, and the new one may need its resources.
+            turnover.finished += old
+        elif lacks_place and _may_stop_first(state, app, old, revision):
+            turnover.finished += old
+        elif lacks_place and (limits.give_way or (spare > 0 and all(task.revision == revision for task in old))):
+            turnover.finished += old
+            spare -= 1
+        elif any(awaits_end_of(task, other) or _waits_in_cycle(state, task, other) for task in new for other in old):
+            turnover.under_way += 1
+            if any(map(state.serves, old)):
+                turnover.awaited.append(old)
+            else:
+                turnover.finished += old
+        elif new:
+            turnover.under_way += 1
+            if lacks_place:
+                turnover.blocked.append(old)
+            if limits.stop_first:
+                turnover.candidates += old
+        else:
+            turnover.candidates += old
+    return turnover
+
+
+def _waits_in_cycle(state: State, new: Task, old: Task) -> bool:
+    """Return whether `new` may be deadlocked: it waits for other apps, which wait for a volume that `old` holds.
+
+    This happens if two apps swap their volumes, or if an app gives one to its new dependency.
+    """
+    if not isinstance(new.wait, AwaitsApps | AwaitsWriter):
+        return False
+    gives_up = state.resolve_spec(old).written_volumes.keys() - state.resolve_spec(new).written_volumes.keys()
+    return bool(gives_up) and blocks_other_app(state, old)
+
+
+def _may_serve(state: State, task: Task) -> bool:
+    """Return whether the task is serving or may start to. On an evacuated node, no further task will start to."""
+    node = state.nodes.get(task.node_id or "")
+    return state.serves(task) if node is not None and node.evacuated else runs(task)
+
+
+def _may_stop_first(state: State, app: App, old: list[Task], revision: int) -> bool:
+    """Return whether a slot's old tasks may stop before their replacement has a node.
+
+    During a deployment they may if none of them is serving, since the new revision may repair the app. After a
+    deployment that completed without capacity for all replicas, they may if they belong to another revision.
+    """
+    if app.rollout:
+        return not any(state.serves(task) for task in old)
+    return any(task.revision != revision for task in old)
+
+
+def _replaced(state: State, new: list[Task], limits: Limits) -> bool:
+    return any(state.serves(task) or (limits.accept_failing and task.failing) for task in new)
+
+
+def _choose_next(
+    state: State, app: App, turnover: ReplacementProgress, limits: Limits, to_stop: int
+) -> tuple[list[Task], list[Task]]:
+    """Return the old tasks to stop, and those to start a replacement for. At most `to_stop` serving tasks stop.
+
+    A restart continues only while the replicas that it has replaced are serving, so that a bad start does not affect
+    all of them. Drains do not change the app, and deployments have their own checks, so both always continue.
+    """
+    held = turnover.unsettled and not app.rollout
+    allowed = [task for task in turnover.candidates if not held or task.generation == app.generation]
+    allowed.sort(key=lambda task: (state.serves(task), task.slot, task.id))
+    to_start = max(0, limits.surge - turnover.under_way)
+    if limits.stop_first:
+        # Tasks that do not serve may stop without regard to the limits.
+        idle = [task for task in allowed if not state.serves(task)]
+        rest = allowed[len(idle) :]
+        return [*idle, *rest[:to_stop]], rest[to_stop : to_stop + to_start]
+    started, rest = allowed[:to_start], allowed[to_start:]
+    return rest[:to_stop], started

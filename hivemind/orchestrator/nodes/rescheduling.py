@@ -1,0 +1,132 @@
+"""Reschedules the tasks of lost and removed nodes.
+
+A lost node may merely have a slow daemon, while its containers keep serving. So a running replica gets its replacement
+immediately, but is kept until the replacement has taken over. If the node returns first, `replicas` removes the
+replacement instead. A replica that can run nowhere else is therefore kept for as long as its replacement finds no node.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections import defaultdict
+from collections.abc import Sequence
+
+from consensus.commands import CreateTasks, RemoveTasks, RescheduleTasks
+from consensus.log.features import AWAITED_REPLICAS
+from consensus.model.app import App
+from consensus.model.node import Node, NodeStatus
+from consensus.model.task import Task, TaskState
+from consensus.queries.apps.lost_replicas import is_on_lost_node
+from consensus.queries.stacks import migrations
+from consensus.queries.volumes.volume_groups import list_task_groups
+from consensus.queries.volumes.writers import awaits_end_of, waits_for_node
+from consensus.store.anonymous_volumes import list_anonymous_mounts
+from consensus.store.state import State
+from hivemind.orchestrator.batches import batched
+from hivemind.orchestrator.nodes import mass_loss
+from runtime.supervision.error_boundary import catch_and_report
+
+GRACE_S = 300.0
+"""The default `reschedule_after` for global replicas, and for replicas whose data would stay behind.
+
+Kubernetes waits equally long for a node (`default-unreachable-toleration-seconds`).
+"""
+
+
+class _Step(enum.Enum):
+    WAIT = enum.auto()
+    RELEASE = enum.auto()
+    """Delete the task, and create its successor."""
+    ADD_SUCCESSOR = enum.auto()
+    REMOVE = enum.auto()
+
+
+def awaits_nodes(state: State) -> bool:
+    """Whether a lost node has tasks, which may have to be replaced after some time."""
+    return any(node.status is NodeStatus.LOST and state.task_ids_by_node.get(node.id) for node in state.nodes.values())
+
+
+def plan(state: State, wall_s: float) -> list[RescheduleTasks | CreateTasks | RemoveTasks]:
+    """Return commands that replace the tasks that should no longer wait for their node. `wall_s` is Unix time.
+
+    After a mass loss of nodes all tasks wait: the other nodes would lack the capacity, and the lost ones may come back.
+    """
+    if mass_loss.pauses_rescheduling(state):
+        return []
+    stranded: list[Task] = []
+    for node_id, task_ids in state.task_ids_by_node.items():
+        node = state.nodes.get(node_id)
+        if node is None or not node.holds_tasks:
+            stranded += map(state.tasks.__getitem__, task_ids)
+    successors: dict[tuple[str, int, int], list[Task]] = defaultdict(list)
+    for app in {task.app for task in stranded}:
+        for task in state.list_app_tasks(app):
+            if task.wanted and not is_on_lost_node(state, task):
+                successors[app, task.revision, task.slot].append(task)
+    chosen: dict[_Step, list[str]] = defaultdict(list)
+    slots: dict[tuple[str, int], list[int]] = defaultdict(list)
+    for task in sorted(stranded, key=lambda task: task.id):
+        with catch_and_report(f"container {task.id}"):
+            step = _choose_step(state, task, successors[task.app, task.revision, task.slot], wall_s)
+            chosen[step].append(task.id)
+            if step is _Step.ADD_SUCCESSOR:
+                slots[task.app, task.revision].append(task.slot)
+    return [
+        *map(RescheduleTasks, batched(chosen[_Step.RELEASE])),
+        *map(RemoveTasks, batched(chosen[_Step.REMOVE])),
+        *(CreateTasks(app, batch, revision) for (app, revision), free in slots.items() for batch in batched(free)),
+    ]
+
+
+def _choose_step(state: State, task: Task, successors: Sequence[Task], wall_s: float) -> _Step:
+    """Decide what to do with a task whose node is gone.
+
+    `successors` are the desired tasks of its slot that are not on lost nodes.
+    """
+    if waits_for_node(state, task):
+        return _Step.WAIT
+    node, app = state.nodes.get(task.node_id or ""), state.apps.get(task.app)
+    if node is None or node.status is not NodeStatus.LOST or not task.wanted or app is None:
+        return _Step.RELEASE
+    if any(group.fence == "armed" and group.failover is None for group in list_task_groups(state, task)):
+        # No replacement can start before the volume's lease expires. If only the daemon was killed, it is back by then.
+        return _Step.WAIT
+    # The successor of a one-shot that has completed, or of a migration that has started, would do its work again.
+    if task.has_completed or state.has_finished_for_good(task) or migrations.must_stay(state, app, task):
+        return _Step.WAIT
+    if wall_s - node.status_since_s < _find_reschedule_delay_s(state, app, node, task):
+        return _Step.WAIT
+    if not _may_stay_beside_successor(state, app, node, task):
+        return _Step.RELEASE
+    if any(state.serves(each) or each.has_completed or awaits_end_of(each, task) for each in successors):
+        return _Step.REMOVE
+    return _Step.WAIT if successors else _Step.ADD_SUCCESSOR
+
+
+def _find_reschedule_delay_s(state: State, app: App, node: Node, task: Task) -> float:
+    """Return how long the task waits for its lost node before it gets a successor."""
+    if app.spec.reschedule_after is not None:
+        return app.spec.reschedule_after_s
+    if app.spec.is_global:
+        return GRACE_S if task.status.state is TaskState.RUNNING and app.name not in state.changing_apps else 0.0
+    writes_path = any(name.startswith("/") for name in state.resolve_spec(task).written_volumes)
+    has_own_data = writes_path or bool(list_anonymous_mounts(state, task))
+    return GRACE_S if has_own_data and not _is_tied_to_node(state, node, task) else 0.0
+
+
+def _may_stay_beside_successor(state: State, app: App, node: Node, task: Task) -> bool:
+    if state.feature_level < AWAITED_REPLICAS or app.spec.is_global or task.run:
+        return False
+    if task.status.state is not TaskState.RUNNING or state.is_outdated(task):
+        return False
+    # While the task exists, its anonymous volumes keep its successor on the same node.
+    return not list_anonymous_mounts(state, task) or _is_tied_to_node(state, node, task)
+
+
+def _is_tied_to_node(state: State, node: Node, task: Task) -> bool:
+    """Return whether a replacement would wait for this node's data, in a named volume or a replicated one."""
+    if any(group.mirrors for group in list_task_groups(state, task)):
+        return True
+    anonymous = {mount.volume for mount in list_anonymous_mounts(state, task)}
+    names = {mount.name for mount in state.resolve_spec(task).all_volumes} - anonymous
+    return any((volume := state.volumes.get(name)) and volume.is_bound and volume.node_id == node.id for name in names)

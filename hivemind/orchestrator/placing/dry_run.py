@@ -1,0 +1,117 @@
+"""Dry runs of deploys: applies a command to a scratch copy of the state, and simulates the placement."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.apply import apply_command
+from consensus.apply.draft import Draft
+from consensus.commands import DeleteApp, DeployApp, Placement, PlaceTasks, RemoveTasks, RescheduleTasks
+from consensus.log.entry import CommandId
+from consensus.model.app_spec import AppSpec
+from consensus.model.node import NodeStatus
+from consensus.outcomes import Deployed, Refusal, conflict
+from consensus.queries.namespaces import WORKLOADS, map_namespaces
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+from hivemind.orchestrator.apps import global_apps, replicas
+from hivemind.orchestrator.placing import placement
+from hivemind.orchestrator.scheduler.capacity import ReservedCache
+from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.place import ExplainedPlacement, explain_all
+from hivemind.orchestrator.scheduler.snapshot import pending_tasks, take_snapshot
+
+
+class DryRun(Struct, frozen=True):
+    """A dry run's placement of each replica, in slot order, and the ids of the tasks that it would preempt."""
+
+    replicas: list[ExplainedPlacement]
+    preempted: list[str]
+
+
+def dry_run(
+    state: State,
+    spec: AppSpec,
+    node_metrics: NodeMetrics,
+    now_s: float,
+    *,
+    reach: frozenset[str] | None = None,
+    updates: bool = False,
+) -> Refusal | DryRun:
+    """Simulate deploying a spec and placing its replicas, without changing the cluster.
+
+    Args:
+        reach: the namespaces whose rows the result may name, or None for all.
+        updates: whether this updates an existing app of the same name. The result then shows the final placement.
+    """
+    draft = Draft(state, index=0, time_s=now_s, command_id=CommandId("dry-run", 1))
+    draft.reach = reach
+    if updates:
+        _remove_existing_app(draft, spec)
+    outcome = apply_command(draft, DeployApp(spec))
+    if not isinstance(outcome, Deployed):
+        return outcome if isinstance(outcome, Refusal) else conflict(f"unexpected outcome of a deploy: {outcome}")
+    name = outcome.name
+    for command in global_apps.plan(draft.state, [name]):
+        apply_command(draft, command)
+    while missing := replicas.plan(draft.state, [name]):
+        for step in missing:
+            apply_command(draft, step)
+    after = draft.state
+    tasks = [replace(pending, demand=pending.demand.assume_unchecked_paths()) for _, pending in pending_tasks(after)]
+    explained = explain_all(take_snapshot(after, tasks, node_metrics, ReservedCache()), tasks)
+    by_task = {one.placement.task_id: one for one in explained}
+    apply_command(draft, PlaceTasks([one.placement for one in explained]))
+    preempted = [
+        task_id
+        for found in placement.plan(draft.state, node_metrics)
+        if isinstance(found, RemoveTasks)
+        for task_id in found.task_ids
+    ]
+    # Replicas of a deleted app of this name may still be stopping.
+    return DryRun([by_task[task.id] for task in after.list_app_tasks(name) if task.id in by_task], preempted)
+
+
+def place_replicas(draft: Draft, spec: AppSpec) -> list[Placement]:
+    """Deploy a spec to the draft, and return each replica's placement, or an empty list if the spec is refused."""
+    _remove_existing_app(draft, spec)
+    if not isinstance(outcome := apply_command(draft, DeployApp(spec)), Deployed):
+        return []
+    state = draft.state
+    tasks = [
+        replace(each, demand=each.demand.assume_unchecked_paths())
+        for task, each in pending_tasks(state)
+        if task.app == outcome.name
+    ]
+    explained = explain_all(take_snapshot(state, tasks, NodeMetrics(), ReservedCache()), tasks)
+    apply_command(draft, PlaceTasks([one.placement for one in explained]))
+    placed = map(draft.state.tasks.__getitem__, outcome.task_ids)
+    return [Placement(task.id, task.node_id, task.placement_message) for task in placed]
+
+
+def _remove_existing_app(draft: Draft, spec: AppSpec) -> None:
+    """Remove the app named like `spec` and its tasks from the draft. Its volumes stay on their nodes."""
+    name = find_or_make_key(map_namespaces(draft.state, *WORKLOADS), spec.namespace, spec.name)
+    if name in draft.state.apps:
+        apply_command(draft, DeleteApp(name))
+        for task in draft.state.list_app_tasks(name):
+            draft.delete_task(task)
+
+
+def explain_unreschedulable(state: State, node_id: str) -> dict[str, str]:
+    """Return, by app, why replicas could not be rescheduled if this node were lost. Their data is ignored."""
+    draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1))
+    draft.put_node(replace(state.nodes[node_id], status=NodeStatus.LOST))
+    moving = [task for task in state.list_node_tasks(node_id) if task.wanted and not task.run and not task.bound_to]
+    apply_command(draft, RescheduleTasks([task.id for task in moving if not task.has_completed]))
+    after = draft.state
+    tasks = [
+        replace(each, demand=each.demand.assume_unchecked_paths())
+        for task, each in pending_tasks(after)
+        if task.id not in state.tasks
+    ]
+    placements = (
+        one.placement for one in explain_all(take_snapshot(after, tasks, NodeMetrics(), ReservedCache()), tasks)
+    )
+    return {after.tasks[each.task_id].app: each.message for each in placements if each.node_id is None}

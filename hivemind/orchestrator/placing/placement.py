@@ -1,0 +1,244 @@
+"""Assigns a node to each unplaced task, or records the reason why it has none.
+
+The reasons, in the order in which they are checked:
+
+1. Its app waits for other apps (`dependencies`), or its volumes are being moved.
+2. Another task must first stop writing to a volume (`consensus.queries.volumes.writers`), or release a port or device.
+3. Its data is on a node that is down or drained (`consensus.queries.nodes.stranded`).
+4. No node fits. Each filter in `scheduler.filters` rejects nodes, and explains why.
+5. No node fits yet: lower-priority tasks are being preempted to free capacity (`scheduler.preempt`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import groupby
+from typing import Any
+
+from msgspec.structs import replace
+
+from consensus.commands import Placement, PlaceTasks, RemoveTasks
+from consensus.log.features import FIELDS_SINCE
+from consensus.model.namespace import short
+from consensus.model.task import Task
+from consensus.model.wait import (
+    AwaitsDevice,
+    AwaitsMove,
+    AwaitsOperation,
+    AwaitsPort,
+    AwaitsRoom,
+    AwaitsWriter,
+    Wait,
+    sentence,
+)
+from consensus.queries.backups.restores import is_task_held
+from consensus.queries.nodes.stranded import describe_stranded
+from consensus.queries.stacks.operations import find_task_conflict
+from consensus.queries.volumes.pool_moves import map_awaited_moves
+from consensus.queries.volumes.writers import find_contested_volume, map_blockers, places_successor_early
+from consensus.store.state import State
+from hivemind.orchestrator.apps import dependencies
+from hivemind.orchestrator.batches import batched
+from hivemind.orchestrator.scheduler.capacity import ReservedCache
+from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.place import place
+from hivemind.orchestrator.scheduler.preempt import Preemption, plan_preemptions
+from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot, pending_tasks, take_snapshot
+
+PlacementRequest = tuple[Task, PendingTask]
+"""An unplaced task, and the scheduler's description of its requirements."""
+
+
+def select_inputs(state: State) -> tuple[Any, ...]:
+    """Return the tables that placement depends on. While they are the same objects, its decisions are the same."""
+    anonymous = state.app_volumes, state.task_volumes
+    data = state.volumes, state.backup_schedules, state.volume_groups, state.volume_policies, state.storage_pools
+    operations = state.restores, state.stack_deploys, state.databases, state.operations
+    rules = *operations, state.settings, state.network_policies, state.tenants
+    return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, state.live_copies, *data, *rules, *anonymous)
+
+
+def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = None) -> list[PlaceTasks | RemoveTasks]:
+    """Return commands that place the unplaced tasks, and preempt lower-priority tasks where needed.
+
+    Tasks that still get no node are included only if their message changes.
+    """
+    cache = ReservedCache() if cache is None else cache
+    pending, commands = pending_tasks(state), list[PlaceTasks | RemoveTasks]()
+    pending = [(task, wish) for task, wish in pending if not is_task_held(state, task)]
+    awaited_apps = dependencies.map_awaited_apps(state)
+    if awaited_apps:
+        held = [_waiting(task, wait) for task, _ in pending if (wait := awaited_apps.get((task.app, task.revision)))]
+        commands += _place_tasks(state, [decision for decision in held if _changes_message(state, decision)])
+        pending = [(task, wish) for task, wish in pending if (task.app, task.revision) not in awaited_apps]
+    if moving := map_awaited_moves(state, [task for task, _ in pending]):
+        held = [_waiting(task, AwaitsMove(short(moving[task.id]))) for task, _ in pending if task.id in moving]
+        commands += _place_tasks(state, [decision for decision in held if _changes_message(state, decision)])
+        pending = [(task, wish) for task, wish in pending if task.id not in moving]
+    if claims := {task.id: claim for task, _ in pending if (claim := find_task_conflict(state, task))}:
+        held = [_waiting(state.tasks[key], AwaitsOperation(claim.describe())) for key, claim in claims.items()]
+        commands += _place_tasks(state, [decision for decision in held if _changes_message(state, decision)])
+        pending = [(task, wish) for task, wish in pending if task.id not in claims]
+    if not pending:
+        return commands
+    snapshot = take_snapshot(state, [wish for _, wish in pending], node_metrics, cache)
+    writers = map_blockers(state, [task for task, _ in pending])
+    if writers:
+        followers = [(task, wish) for task, wish in pending if task.id in writers]
+        commands += _place_tasks(state, _follow_writers(state, snapshot, followers, writers))
+        pending = [(task, wish) for task, wish in pending if task.id not in writers]
+    decisions, made = _place_or_preempt(state, snapshot, pending, cache)
+    commands += _place_tasks(state, decisions)
+    # Older versions do not know the field `preempted_by`.
+    names_cause = state.feature_level >= FIELDS_SINCE[RemoveTasks, "preempted_by"]
+    for app, rooms in groupby(made, key=lambda room: room.task.app):
+        victims = [victim for room in rooms for victim in room.victims]
+        commands += (RemoveTasks(batch, preempted_by=app if names_cause else "") for batch in batched(victims))
+    return commands
+
+
+def _place_or_preempt(
+    state: State, snapshot: Snapshot, pending: list[PlacementRequest], cache: ReservedCache
+) -> tuple[list[Placement], list[Preemption]]:
+    """Return the changed placement decisions for `pending`, and the preemptions for tasks that fit nowhere."""
+    waiting = [(task, wish) for task, wish in pending if awaits_capacity(task)]
+    if waiting:
+        room_on = {room.task.id: room.node_id for room in plan_preemptions(state, waiting, snapshot.settings, cache)}
+        pending = [(task, replace(wish, room_on=room_on.get(task.id))) for task, wish in pending]
+    decided = _one_writer_each(state, pending, place(snapshot, [wish for _, wish in pending]))
+    failed = [request for request, decision in decided if decision.node_id is None and decision.waits_for is None]
+    # Preempt only if this plan places nothing, because `plan_preemptions` does not see the capacity that new placements
+    # use.
+    settled = all(decision.node_id is None for _, decision in decided)
+    made = plan_preemptions(state, failed, snapshot.settings, cache) if settled else []
+    awaited_rooms = {room.task.id: _waiting(room.task, AwaitsRoom(room.node_id)) for room in made}
+    news = []
+    for (task, wish), decision in decided:
+        if decision.node_id is None:
+            decision = awaited_rooms.get(task.id) or _explain_stranded_data(state, task, wish, decision)
+            if (wish.demand.bound_ports or wish.demand.host_ports) and decision.waits_for is None:
+                decision = _await_port(state, snapshot, task, wish) or decision
+            if wish.demand.devices and decision.waits_for is None:
+                decision = _await_device(state, snapshot, task, wish) or decision
+            if not _changes_message(state, decision) or (not settled and awaits_capacity(task)):
+                continue
+        news.append(decision)
+    return news, made
+
+
+def _explain_stranded_data(state: State, task: Task, wish: PendingTask, decision: Placement) -> Placement:
+    """If the task is unplaced because its data's node is unavailable, report that instead of the other nodes."""
+    if decision.node_id is not None or decision.waits_for is not None or not wish.demand.volumes:
+        return decision
+    return replace(decision, message=describe_stranded(state, task) or decision.message)
+
+
+def _waiting(task: Task, wait: Wait) -> Placement:
+    return Placement(task.id, message=sentence(wait, task.app), waits_for=wait)
+
+
+def _changes_message(state: State, decision: Placement) -> bool:
+    """Return whether a decision changes the message of a task that stays unplaced."""
+    return decision.message != state.tasks[decision.task_id].placement_message
+
+
+def _place_tasks(state: State, decisions: list[Placement]) -> list[PlaceTasks]:
+    if state.feature_level < FIELDS_SINCE[Placement, "waits_for"]:
+        decisions = [replace(decision, waits_for=None) if decision.waits_for else decision for decision in decisions]
+    return [PlaceTasks(batch) for batch in batched(decisions)]
+
+
+def _one_writer_each(
+    state: State, pending: Iterable[PlacementRequest], decisions: Iterable[Placement]
+) -> list[tuple[PlacementRequest, Placement]]:
+    """Among new tasks that must not write to the same volume, place only the first, and make the others wait."""
+    allowed: list[tuple[PlacementRequest, Placement]] = []
+    writers: dict[tuple[str, str], list[Task]] = {}
+    for (task, wish), decision in zip(pending, decisions, strict=True):
+        if decision.node_id is not None and (written := state.resolve_spec(task).written_volumes):
+            placed = (other for name in written for other in writers.get((task.app, name), ()))
+            other = next((other for other in placed if find_contested_volume(state, task, other)), None)
+            if other is None:
+                for name in written:
+                    writers.setdefault((task.app, name), []).append(task)
+            else:
+                decision = _waiting(task, AwaitsWriter(other.id, find_contested_volume(state, task, other)))
+        allowed.append(((task, wish), decision))
+    return allowed
+
+
+def _follow_writers(
+    state: State, snapshot: Snapshot, pending: Sequence[PlacementRequest], writers: Mapping[str, Task]
+) -> list[Placement]:
+    """Decide on tasks that must not start until another task has stopped writing to a volume.
+
+    `writers` maps each waiting task's id to that other task. A task that belongs on its writer's node is assigned there
+    now, so that it can prepare its container. Other tasks wait without a node. If a task would fit nowhere even without
+    its writer, its message says so, and the writer is not stopped in vain.
+    """
+    reserved = dict(snapshot.reserved)
+    for writer in {writer.id: writer for writer in writers.values()}.values():
+        if writer.node_id in reserved:
+            reserved[writer.node_id] = reserved[writer.node_id].without(state.resolve_spec(writer).all_resources)
+    held = _release_devices(state, snapshot, writers.values())
+    decisions = place(replace(snapshot, reserved=reserved, held_devices=held), [wish for _, wish in pending])
+    news = []
+    for (task, wish), decision in zip(pending, decisions, strict=True):
+        writer, decision = writers[task.id], _explain_stranded_data(state, task, wish, decision)
+        # A task that needs devices cannot prepare its container until it is known which devices are free.
+        follows = decision.node_id == writer.node_id and places_successor_early(state) and not wish.demand.devices
+        if decision.node_id is not None and not follows:
+            decision = _waiting(task, AwaitsWriter(writer.id, find_contested_volume(state, task, writer)))
+        if decision.node_id is not None or _changes_message(state, decision):
+            news.append(decision)
+    return news
+
+
+def _await_port(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
+    """Return a wait decision if the task would fit once its predecessor releases a port, or else None."""
+    for other in state.list_app_tasks(task.app):
+        node_id, spec = other.node_id, state.resolve_spec(other)
+        taken = spec.bound_ports & (wish.demand.bound_ports | wish.demand.host_ports)
+        if other.slot != task.slot or other.id == task.id or not taken:
+            continue
+        if node_id is None or node_id not in snapshot.reserved:
+            continue
+        without = replace(
+            snapshot,
+            reserved={**snapshot.reserved, node_id: snapshot.reserved[node_id].without(spec.all_resources)},
+            bound_ports={**snapshot.bound_ports, node_id: snapshot.bound_ports.get(node_id, taken) - spec.bound_ports},
+        )
+        if place(without, [replace(wish, node_id=node_id)])[0].node_id is not None:
+            return _waiting(task, AwaitsPort(other.id, str(min(taken))))
+    return None
+
+
+def _await_device(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
+    """Return a wait decision if the task would fit once its predecessor releases its devices, or else None."""
+    for other in state.list_app_tasks(task.app):
+        node_id, spec = other.node_id or "", state.resolve_spec(other)
+        if other.slot != task.slot or task.run or node_id not in snapshot.reserved or not spec.device_needs:
+            continue
+        without = replace(
+            snapshot,
+            reserved={**snapshot.reserved, node_id: snapshot.reserved[node_id].without(spec.all_resources)},
+            bound_ports={node_id: snapshot.bound_ports.get(node_id, frozenset()) - spec.bound_ports},
+            held_devices=_release_devices(state, snapshot, [other]),
+        )
+        if place(replace(without, nodes=(state.nodes[node_id],)), [wish])[0].node_id is not None:
+            return _waiting(task, AwaitsDevice(other.id))
+    return None
+
+
+def _release_devices(state: State, snapshot: Snapshot, tasks: Iterable[Task]) -> dict[str, frozenset[str]]:
+    """Return `Snapshot.held_devices` as it will be after `tasks` have ended."""
+    held = dict(snapshot.held_devices)
+    for task in tasks:
+        if task.node_id in held and (holding := state.nodes[task.node_id].holdings.get(task.id)):
+            held[task.node_id] = held[task.node_id].difference(holding.units)
+    return held
+
+
+def awaits_capacity(task: Task) -> bool:
+    """Return whether lower-priority tasks are being preempted to free capacity for this task."""
+    return isinstance(task.wait, AwaitsRoom)

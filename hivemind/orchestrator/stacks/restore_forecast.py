@@ -1,0 +1,93 @@
+"""Predicts whether and where a restored stack could start, before the serving stack is stopped for it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec import Struct
+
+from consensus.log.features import STARTABLE_SUCCESSORS
+from consensus.model.image import repository
+from consensus.model.namespace import short
+from consensus.model.restore import Restore, VolumeRestore
+from consensus.queries.backups.restores import is_serving
+from consensus.queries.nodes.resumption import explain_closed
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.store.state import State
+from hivemind.orchestrator.stacks.restore_placement import NoPlace, SimulatedStart, place_volumes, simulate_start
+from runtime.tasks.image_pulls import ImageRequest, list_requests
+
+
+class Forecast(Struct, frozen=True):
+    """The predicted result of a restore: where its volumes go, and whether the stack could then start.
+
+    Attributes:
+        obstacle: why the stack must keep serving for now, or "" if it may stop.
+        pulls: (node id, image) pairs that must be pulled before the stack stops. Empty if nothing is serving.
+    """
+
+    volumes: tuple[VolumeRestore, ...]
+    obstacle: str = ""
+    pulls: tuple[tuple[str, ImageRequest], ...] = ()
+
+
+def forecast(state: State, row: Restore) -> Forecast:
+    """Predict a restore, keeping the volumes on their nodes unless the services can only start elsewhere.
+
+    Raises `NoPlace`.
+    """
+    volumes = row.volumes if all(each.node_id for each in row.volumes) else place_volumes(state, row)
+    serves = is_serving(state, row)
+    is_closed = any(explain_closed(state, each.node_id) for each in volumes)
+    if state.feature_level < STARTABLE_SUCCESSORS or not (serves or is_closed):
+        return Forecast(volumes)
+    found = _evaluate(state, row, volumes)
+    if found.obstacle and row.kind != "undo":
+        try:
+            elsewhere = _evaluate(state, row, place_volumes(state, row, stays=False))
+        except NoPlace:
+            elsewhere = found
+        found = found if elsewhere.obstacle else elsewhere
+    return found if serves else Forecast(found.volumes)
+
+
+def foresee_restore(state: State, row: Restore) -> tuple[str, Sequence[tuple[str, ImageRequest]]]:
+    """Return a restore's blocker and required image pulls. Implements `api.deps.Deps.foresee_restore`."""
+    try:
+        found = forecast(state, row)
+    except NoPlace as error:
+        return str(error), []
+    return found.obstacle, found.pulls
+
+
+def _evaluate(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> Forecast:
+    starts = simulate_start(state, row, volumes)
+    awaited = {short(each.app) for start in starts for each in start.spec.depends_on}
+    for start in starts:
+        name = short(start.spec.name)
+        if start.problem and (name in awaited or not _is_unplaced(state, row.stack, name)):
+            closed = (explain_closed(state, each) for each in start.homes or _list_only_node(state))
+            return Forecast(volumes, f"{name} could not start again: {next(filter(None, closed), start.problem)}")
+    return Forecast(volumes, pulls=tuple(dict.fromkeys(_list_pulls(state, row, starts))))
+
+
+def _list_pulls(state: State, row: Restore, starts: Sequence[SimulatedStart]) -> Iterator[tuple[str, ImageRequest]]:
+    """Yield the image pulls needed, except the cluster's own images, which come from the recovery point."""
+    saved = () if row.contents is None else row.contents.objects.images
+    own = {repository(image.name.removesuffix(":")) for image in saved}
+    for start in starts:
+        for request in list_requests(start.spec):
+            if repository(request.image) not in own and state.find_held_image(request.image, row.stack) is None:
+                yield from ((node_id, request) for node_id in start.node_ids)
+
+
+def _is_unplaced(state: State, stack: str, name: str) -> bool:
+    """Return whether the service finds no node now either, so that the restore makes nothing worse."""
+    app = find_row(state, "apps", stack, name)
+    tasks = [] if app is None else state.list_app_tasks(app.name)
+    return bool(tasks) and not any(task.node_id for task in tasks)
+
+
+def _list_only_node(state: State) -> list[str]:
+    node_ids = [node.id for node in state.nodes.values() if node.holds_tasks]
+    return node_ids if len(node_ids) == 1 else []

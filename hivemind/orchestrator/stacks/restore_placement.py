@@ -1,0 +1,267 @@
+"""Chooses the nodes for a stack restore's volumes: where their data is now, or else where their apps would run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.apply import volume_group
+from consensus.apply.draft import Draft
+from consensus.apply.naming import as_written
+from consensus.log.entry import CommandId
+from consensus.model.app_spec import AppSpec
+from consensus.model.backup_selection import is_within
+from consensus.model.mounts import normalize_path
+from consensus.model.namespace import short
+from consensus.model.restore import Restore, VolumeRestore
+from consensus.model.stack_contents import StackContents
+from consensus.model.volume import Volume
+from consensus.queries.backups.restores import (
+    find_volume,
+    find_volume_key,
+    has_data,
+    list_held_tasks,
+    list_restores,
+    list_spared,
+)
+from consensus.queries.nodes.resumption import explain_closed
+from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.volumes.copy_records import is_lost_or_removed, list_live_copies
+from consensus.queries.volumes.volume_groups import (
+    can_have_pool,
+    find_policy,
+    is_in_pool,
+    make_default_policy,
+    map_companions,
+)
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+from hivemind.orchestrator.placing.dry_run import place_replicas
+
+
+class NoPlace(Exception):
+    """No suitable node exists for a restored volume. `is_temporary` is true if waiting for nodes may help."""
+
+    def __init__(self, message: str, *, is_temporary: bool = False) -> None:
+        super().__init__(message)
+        self.is_temporary = is_temporary
+
+
+class SimulatedStart(Struct, frozen=True):
+    """Where an app of the restored stack would start.
+
+    Attributes:
+        homes: the nodes that have its data.
+        problem: why a replica would find no node, or "".
+    """
+
+    spec: AppSpec
+    node_ids: tuple[str, ...]
+    homes: tuple[str, ...]
+    problem: str
+
+
+def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[VolumeRestore, ...]:
+    """Return the restore's volumes with nodes assigned. Volumes that are mounted together get the same node.
+
+    If `stays` is true, a volume stays on the node of its current data even if its apps could not start there. Raises
+    `NoPlace`.
+    """
+    wanted = _read_desired_contents(state, row)
+    specs = [*wanted.apps.values(), *(job.task_spec for job in wanted.jobs.values())]
+    mounted = [(spec, names) for spec in specs if not spec.is_global for _, names in _list_slots(wanted, spec)]
+    groups = {each.name: frozenset({each.name}) for each in row.volumes} | dict(map_companions(mounted))
+    homes = {group: _find_home(state, row, group) for group in (groups[each.name] for each in row.volumes)}
+    nodes = {group: required or (preferred if stays else "") for group, (required, preferred) in homes.items()}
+    if not all(nodes.values()):
+        _schedule(_make_draft(state, row, wanted, nodes), wanted, specs, nodes, homes)
+    # Keep volumes from the same former node together, because a later deploy may mount a currently unused volume with
+    # the others.
+    successors = {
+        former: nodes[group]
+        for group in reversed(nodes)
+        if nodes[group] and (former := _find_former_node(wanted, group))
+    }
+    placed = []
+    for each in row.volumes:
+        group = groups[each.name]
+        wants_pool = any(_wants_pool(state, wanted, name) for name in group)
+        former = _find_former_node(wanted, group)
+        node_id = nodes[group] or homes[group][1] or successors.get(former) or _choose_any(state, wanted, group)
+        if wants_pool and node_id not in state.storage_pools:
+            raise NoPlace(f"node {node_id} has not reported whether it supports a storage pool", is_temporary=True)
+        wants_pool |= each.source == "snapshot" and is_in_pool(state, each.origin)
+        if node_id != each.node_id:
+            pooled = wants_pool and can_have_pool(state, node_id)
+            each = replace(each, node_id=node_id, pooled=pooled, engine_name="", fetched_bytes=0, is_fetched=False)
+        placed.append(each)
+    return tuple(placed)
+
+
+def simulate_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> list[SimulatedStart]:
+    """Simulate starting the restored apps, placing one replica of each, or one for each slot with data."""
+    wanted, spared = _read_desired_contents(state, row), list_spared(state, row)
+    draft = _make_draft(state, row, wanted, {frozenset({each.name}): each.node_id for each in volumes})
+    starts = []
+    for spec in _sort_by_needs(wanted.apps.values()):
+        if (name := spec.name) in spared or name in wanted.finished or name in wanted.stopped:
+            continue
+        slots = [names for _, names in _list_slots(wanted, spec) if names]
+        mounted = (find_volume(draft.state, row.stack, each) for names in slots for each in names)
+        homes = tuple(sorted({volume.node_id for volume in mounted if volume is not None and volume.node_id}))
+        if spec.is_global:
+            app = find_row(state, "apps", row.stack, name)
+            tasks = [] if app is None else filter(state.serves, state.list_app_tasks(app.name))
+            starts.append(SimulatedStart(spec, tuple(sorted({str(task.node_id) for task in tasks})), homes, ""))
+        elif spec.replicas:
+            placed = place_replicas(draft, _strip(spec, min(spec.replicas, max(1, len(slots)))))
+            # The draft does not link an app to its anonymous volumes.
+            problems = (*(each.message for each in placed), *(explain_closed(state, each) for each in homes))
+            node_ids = homes or tuple(sorted({each.node_id for each in placed if each.node_id}))
+            starts.append(SimulatedStart(spec, node_ids, homes, next(filter(None, problems), "")))
+    return starts
+
+
+def _sort_by_needs(specs: Iterable[AppSpec]) -> list[AppSpec]:
+    """Sort constrained apps first, so that an app that runs anywhere does not choose their volumes' node."""
+    return sorted(specs, key=lambda spec: not (spec.node_affinity or spec.device_needs or spec.host_paths))
+
+
+def _read_desired_contents(state: State, row: Restore) -> StackContents:
+    if row.contents is not None:
+        return row.contents.objects
+    stack = row.stack
+    apps = list_keys(state, "apps", stack)
+    return StackContents(
+        namespace=stack,
+        apps={short(key): as_written(state, state.apps[key].spec) for key in apps},
+        jobs={short(key): as_written(state, state.jobs[key].spec) for key in list_keys(state, "jobs", stack)},
+        volumes={short(key): state.volumes[key] for key in list_keys(state, "volumes", stack)},
+        anonymous_volumes={short(key): state.app_volumes[key].slots for key in apps if key in state.app_volumes},
+    )
+
+
+def _list_slots(wanted: StackContents, spec: AppSpec) -> Iterator[tuple[int, frozenset[str]]]:
+    """Yield each replica slot with the local volumes that it mounts. The slots are inferred from the volumes."""
+    anonymous = wanted.anonymous_volumes.get(spec.name, {})
+    own = (
+        name for mount in spec.all_volumes if mount.per_replica for name in wanted.volumes if mount.may_refer_to(name)
+    )
+    numbers = (*anonymous, *(name.rpartition("-")[2] for name in own))
+    for slot in sorted({1, *(int(each) for each in numbers if each.isdecimal())}):
+        names = [mount.of_slot(slot).name for mount in spec.all_volumes]
+        if (found := anonymous.get(str(slot))) is not None:
+            names += (short(mount.volume) for mount in found.used)
+        yield slot, frozenset(name for name in names if name in wanted.volumes and wanted.volumes[name].type == "local")
+
+
+def _find_home(state: State, row: Restore, group: frozenset[str]) -> tuple[str, str]:
+    """Return (required node, preferred node) for a group of volumes, based on existing data. "" means none."""
+    required, preferred = dict[str, str](), ""
+    for name in sorted(group):
+        new, volume = row.find_volume(name), find_volume(state, row.stack, name)
+        if new is not None and new.node_id:
+            preferred = new.node_id
+        if new is not None and new.source == "snapshot":
+            if not has_data(state, origin := state.volumes.get(new.origin)) or origin is None:
+                raise NoPlace(f"the snapshot of volume {name} was deleted, or its node is unreachable")
+            required[str(origin.node_id)] = name
+        elif volume is not None and volume.node_id is not None and not is_lost_or_removed(state, volume.node_id):
+            if (new is None or new.keeps) and has_data(state, volume):
+                required[volume.node_id] = name
+            elif has_data(state, volume):
+                preferred = preferred or volume.node_id
+    if len(required) > 1:
+        places = " and ".join(f"{name} on node {node_id}" for node_id, name in required.items())
+        raise NoPlace(f"volumes that are mounted together have their data on different nodes: {places}")
+    return next(iter(required), ""), preferred
+
+
+def _make_draft(state: State, row: Restore, wanted: StackContents, nodes: dict[frozenset[str], str]) -> Draft:
+    """Return a draft of the state after the restore's swap, without the stack's replicas.
+
+    `nodes` has "" for a volume group that has no node yet.
+    """
+    draft, stack = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1)), wanted.namespace
+    for task in list_held_tasks(state, replace(row, spared=list_spared(state, row))):
+        draft.delete_task(task)
+    for each in list_restores(state, stack):
+        draft.delete(Restore, each.id)
+    for name, policy in wanted.volume_policies.items():
+        draft.put(replace(policy, volume=find_volume_key(state, stack, name)))
+    for name, volume in wanted.volumes.items():
+        if find_volume(state, stack, name) is None:
+            draft.put(replace(volume, name=find_volume_key(state, stack, name), node_id=None))
+    for group, node_id in nodes.items():
+        _bind(draft, stack, group, node_id)
+    mounted = {path for spec in wanted.workloads for path in spec.host_paths} if row.paths else ()
+    for restored in (each for each in row.paths if each.node_id in state.nodes):
+        node, paths = (
+            draft.state.nodes[restored.node_id],
+            [p for p in mounted if is_within(normalize_path(p), restored.path)],
+        )
+        draft.put_node(replace(node, host_paths=node.host_paths | dict.fromkeys([restored.path, *paths], True)))
+    return draft
+
+
+def _schedule(
+    draft: Draft,
+    wanted: StackContents,
+    specs: list[AppSpec],
+    nodes: dict[frozenset[str], str],
+    homes: dict[frozenset[str], tuple[str, str]],
+) -> None:
+    """Fill in `nodes` by simulating the apps' deploys one by one. Data leaves its current node only if it must."""
+    for spec in _sort_by_needs(specs):
+        slots = [names for _, names in _list_slots(wanted, spec) if names]
+        own = [group for group in nodes if not nodes[group] and any(group & names for names in slots)]
+        for tries_home in (True, False) if any(homes[group][1] for group in own) else (False,):
+            for group in own:
+                _bind(draft, wanted.namespace, group, homes[group][1] if tries_home else "")
+            placed = place_replicas(draft, _strip(spec, len(slots))) if slots else []
+            if all(each.node_id for each in placed):
+                break
+        for names, each in zip(slots, placed, strict=False):
+            for group in (group for group in own if each.node_id and not nodes[group] and names & group):
+                nodes[group] = str(each.node_id)
+                _bind(draft, wanted.namespace, group, nodes[group])
+
+
+def _bind(draft: Draft, stack: str, group: frozenset[str], node_id: str) -> None:
+    for name in sorted(group):
+        key = find_volume_key(draft.state, stack, name)
+        volume_group.leave_group(draft, key)
+        for copy in list_live_copies(draft.state, key):
+            draft.delete(type(copy), copy.id)
+        known = draft.state.volumes.get(key) or Volume(name=key, namespace=stack, created_at_s=0.0)
+        draft.put(replace(known, node_id=node_id or None))
+
+
+def _strip(spec: AppSpec, replicas: int) -> AppSpec:
+    """Return the spec without references that do not exist before the swap and do not affect its placement."""
+    spec = replace(spec, replicas=replicas, autoscale=None, secrets=[], configs=[], routes=[], depends_on=[])
+    return spec.map_side_containers(lambda side: replace(side, secrets=[], configs=[]))
+
+
+def _find_former_node(wanted: StackContents, group: frozenset[str]) -> str:
+    """Return the node on which the saved volumes had their data; "" if that is unknown."""
+    return min((wanted.volumes[name].node_id or "" for name in group if name in wanted.volumes), default="")
+
+
+def _choose_any(state: State, wanted: StackContents, group: frozenset[str]) -> str:
+    """Choose a fallback node, because data is restored even if no app mounts it, or its app fits nowhere."""
+    tenant = state.find_node_tenant(wanted.namespace)
+    former = {wanted.volumes[name].node_id for name in group if name in wanted.volumes}
+    fitting = [node.id for node in state.nodes.values() if node.schedulable and node.belongs_to(tenant)]
+    if not fitting:
+        raise NoPlace(f"no node is available for volume {min(group)}", is_temporary=True)
+    return min(fitting, key=lambda node_id: (node_id not in former, not can_have_pool(state, node_id), node_id))
+
+
+def _wants_pool(state: State, wanted: StackContents, name: str) -> bool:
+    volume = find_volume(state, wanted.namespace, name)
+    if volume is not None and (volume.node_id is not None or volume.name in state.volume_policies):
+        return is_in_pool(state, volume.name) or find_policy(state, volume.name).needs_pool
+    return (wanted.volume_policies.get(name) or make_default_policy(state, name)).needs_pool

@@ -1,0 +1,269 @@
+"""Decides the next step of a stack deploy: start, finish, succeed, roll back or fail.
+
+`hivemind.stack_drivers.deploys` executes the steps, because steps that change apps must pass the API's admission
+checks.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections import defaultdict
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from consensus.apply.stack_rollouts import find_step_blockers
+from consensus.commands import AdvanceStackDeploy
+from consensus.model.adoption import Adoption
+from consensus.model.deployment import DeploymentStatus, FailedReplica
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
+from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
+from consensus.queries.apps.dependencies import is_stopped, list_awaited_apps
+from consensus.queries.backups.deploy_points import advise_data_rollback
+from consensus.queries.backups.restores import explain_restoring
+from consensus.queries.stacks.deploy_progress import ServiceProgress, observe_services
+from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys, list_replicas
+from consensus.queries.volumes.copy_records import is_member
+from consensus.queries.volumes.volume_groups import find_group
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+MAX_FAILURES, MAX_REPLICAS = 5, 3
+ADOPTION_MIN_UPTIME_S = 1.0
+"""How long a service without checks or ports must run before it takes over from an adopted Compose project.
+
+The site is down during this time.
+"""
+_OUTCOMES = {DeploymentStatus.FAILED: "has failed", DeploymentStatus.PAUSED: "is paused"}
+
+
+class Step(enum.Enum):
+    """The steps that change the stack's objects."""
+
+    START = enum.auto()
+    FINISH = enum.auto()
+    ROLL_BACK = enum.auto()
+
+
+class Wait(Struct, frozen=True):
+    """Do nothing before `until_s` (Unix seconds) unless the state changes."""
+
+    until_s: float = math.inf
+
+
+Decision = Step | AdvanceStackDeploy | Wait
+
+
+def decide(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Decision:
+    """Return the next step of a deploy in progress. `watch_s` is how long new replicas must keep running."""
+    if state.is_suspended(row.stack) or explain_restoring(state, row.stack):
+        return Wait()
+    if row.adoption is not None and row.adoption.is_open:
+        return _decide_adoption(state, row, row.adoption, now_s, watch_s)
+    if row.status is StackDeployStatus.QUEUED:
+        return _when_unblocked(state, row, Step.START)
+    if row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is None:
+        return _when_unblocked(state, row, Step.ROLL_BACK)
+    services = observe_services(state, row, now_s, watch_s)
+    failed = [each for each in services if each.state == "failed"]
+    unfinished = (each for each in services if each.state in ("waiting", "paused"))
+    open_ones = [each.due_at_s for each in unfinished if not _awaits_failed(state, row, each, failed)]
+    wait = Wait(min(open_ones)) if open_ones else None
+    if row.status is StackDeployStatus.ROLLING_BACK:
+        return _fail_rollback(state, row, failed) if failed else wait or _advance(row, StackDeployStatus.ROLLED_BACK)
+    if reason := _explain_interference(state, row):
+        return abandon(state, row, reason)
+    if failed:
+        return _handle_failures(state, row, failed, wait)
+    if wait is not None or (row.has_deferred_changes and row.mode == "staged"):
+        return wait or Wait()
+    if row.has_deferred_changes:
+        return _when_unblocked(state, row, Step.FINISH)
+    return _advance(row, StackDeployStatus.SUCCEEDED)
+
+
+def _awaits_failed(state: State, row: StackDeploy, service: ServiceProgress, failed: Sequence[ServiceProgress]) -> bool:
+    """Return whether a service is waiting for a failed one. Without a rollout, no deadline would end that wait."""
+    app = find_row(state, "apps", row.stack, service.name) if failed and service.kind == "app" else None
+    if app is None or app.rollout or service.due_at_s < math.inf:
+        return False
+    awaited = {short(each.name) for each in list_awaited_apps(state, app, app.revision)}
+    return any(each.name in awaited for each in failed)
+
+
+def _decide_adoption(state: State, row: StackDeploy, adoption: Adoption, now_s: float, watch_s: float) -> Decision:
+    """Return the next step of a deploy that is taking over a Compose project.
+
+    Until its last stage, such a deploy can still revert to that project.
+    """
+    removal = "" if is_member(state, adoption.node_id) else f"node {adoption.node_id} has left the cluster"
+    if row.status is StackDeployStatus.ROLLING_BACK:
+        if row.rollback_changes is None:
+            return _when_unblocked(state, row, Step.ROLL_BACK)
+        message = f"{row.message}; start the compose project manually, because {removal}"
+        return _advance(row, StackDeployStatus.FAILED, message) if removal else Wait()
+    if removal:
+        return abandon(state, row, removal)
+    if row.status is StackDeployStatus.QUEUED:
+        return Wait() if adoption.is_copying else Step.START
+    if changed := (*row.overridden, *row.scaled):
+        return abandon(state, row, f"{changed[0]} was changed manually before the stack could replace the project")
+    services = observe_services(state, row, now_s, watch_s)
+    if failures := record_failures(state, [each for each in services if each.state == "failed"]):
+        return abandon(state, row, _describe(failures), failures)
+    up_at_s = max((_find_up_at_s(state, row, each) for each in services), default=0.0)
+    if now_s < up_at_s:
+        return Wait(min(up_at_s, *(each.due_at_s for each in services)))
+    return _when_unblocked(state, row, Step.FINISH)
+
+
+def _find_up_at_s(state: State, row: StackDeploy, service: ServiceProgress) -> float:
+    """Return when a service counts as up, as for ``docker compose up --wait``.
+
+    It is monitored for longer after the switch.
+    """
+    if service.state == "ready":
+        return 0.0
+    if service.kind != "app" or not 0 < service.wanted <= service.ready:
+        return math.inf
+    app, wanted = find_row(state, "apps", row.stack, service.name), row.objects.apps[service.name]
+    statuses = [task.status for task in list_replicas(state, app)]
+    if any(status.unexpected_restarts for status in statuses):
+        return math.inf
+    if wanted is None or wanted.is_checked or wanted.routed_ports or wanted.published_container_ports.get("tcp"):
+        return 0.0
+    return max(status.started_at_s or 0.0 for status in statuses) + ADOPTION_MIN_UPTIME_S
+
+
+def abandon(state: State, row: StackDeploy, reason: str, failures: Sequence[DeployFailure] = ()) -> AdvanceStackDeploy:
+    """Return the command that rolls a deploy back if it is atomic and has a rollback target, or else ends it."""
+    if row.status is StackDeployStatus.ROLLING_BACK:
+        message = f"{row.message}; {reason}. {_advise_repair(state, row)}"
+        return _advance(row, StackDeployStatus.FAILED, message, failures)
+    if _may_roll_back(state, row):
+        return _advance(row, StackDeployStatus.ROLLING_BACK, reason, failures)
+    if row.source.kind == "rollback" and (advice := advise_data_rollback(state, row.stack)):
+        reason += f". If the newer version has migrated the data, {advice}"
+    elif find_checkpoint(state, row) is not None:
+        reason += f"; `hivemind stack rollback {row.stack}` restores the previous version"
+    return _advance(row, StackDeployStatus.FAILED, reason, failures)
+
+
+def _advance(
+    row: StackDeploy,
+    status: StackDeployStatus,
+    message: str = "",
+    failures: Sequence[DeployFailure] = (),
+    aborts: tuple[str, ...] = (),
+) -> AdvanceStackDeploy:
+    return AdvanceStackDeploy(
+        stack=row.stack,
+        number=row.number,
+        version=row.version,
+        status=status,
+        message=message,
+        failures=tuple(failures),
+        aborts=aborts,
+    )
+
+
+def _when_unblocked(state: State, row: StackDeploy, step: Step) -> Decision:
+    blockers = find_step_blockers(state, row)
+    if blockers.aborts:
+        return _advance(row, row.status, aborts=blockers.aborts)
+    return Wait() if blockers else step
+
+
+def _may_roll_back(state: State, row: StackDeploy) -> bool:
+    return row.mode == "atomic" and find_checkpoint(state, row) is not None
+
+
+def _explain_interference(state: State, row: StackDeploy) -> str:
+    """Return why a manual change keeps the deploy from succeeding; "" if none does."""
+    for change in row.changes if row.scaled or row.overridden else ():
+        if change.kind != "app" or change.change == "delete" or change.name not in (*row.scaled, *row.overridden):
+            continue
+        app = find_row(state, "apps", row.stack, change.name)
+        if app is not None and not is_stopped(state, app):
+            continue
+        verb = "deleted" if app is None else "stopped"
+        if row.has_deferred_changes and (change.change == "create" or change.is_deferred):
+            return f"{change.name} was {verb} manually before it could replace the old services"
+        if app is not None and is_migration(state, app):
+            return f"the migration {change.name} was stopped manually"
+    return ""
+
+
+def _handle_failures(state: State, row: StackDeploy, failed: Sequence[ServiceProgress], wait: Wait | None) -> Decision:
+    failures = record_failures(state, failed)
+    reason, checkpoint = _describe(failures) + _describe_lost_nodes(state, row), find_checkpoint(state, row)
+    if checkpoint is None or row.mode != "atomic" or checkpoint.before.has_broken([each.name for each in failed]):
+        return abandon(state, row, reason, failures)
+    if wait is not None:
+        # A service that the deploy has changed may yet fail, too.
+        return wait
+    if row.has_deferred_changes:
+        return abandon(state, row, reason, failures)
+    message = f"{reason}; the rest of the deploy stays in place, because it has not broken a working service"
+    return _advance(row, StackDeployStatus.FAILED, message, failures)
+
+
+def _describe_lost_nodes(state: State, row: StackDeploy) -> str:
+    """Name the lost nodes that held the stack's volumes, since the deploy's code may then not be at fault."""
+    lost: dict[str, list[str]] = defaultdict(list)
+    for name in (name for name in list_keys(state, "volumes", row.stack) if not state.volumes[name].snapshot):
+        group, node = find_group(state, name), state.nodes.get(state.volumes[name].node_id or "")
+        if node is not None and node.status is NodeStatus.LOST:
+            lost[node.id].append(short(name))
+        elif group is not None and group.promotion is not None and group.promotion.at_s >= row.created_at_s:
+            lost[group.promotion.former].append(short(name))
+    nodes = " and ".join(f"node {node_id} (with volume {', '.join(names)})" for node_id, names in sorted(lost.items()))
+    return f"; the cause may be the loss of {nodes}" if lost else ""
+
+
+def _fail_rollback(state: State, row: StackDeploy, failed: Sequence[ServiceProgress]) -> AdvanceStackDeploy:
+    failures = record_failures(state, failed)
+    apps = (find_row(state, "apps", row.stack, each.name) for each in failed)
+    is_down = any(not any(map(state.serves, state.list_app_tasks(app.name))) for app in apps)
+    outcome = (
+        "the previous version does not start either, so the site is down" if is_down else "the rollback has failed"
+    )
+    return abandon(state, row, f"{outcome}: {_describe(failures)}", failures)
+
+
+def _advise_repair(state: State, row: StackDeploy) -> str:
+    if advice := advise_data_rollback(state, row.stack):
+        return f"If the new version has migrated the data, {advice}. Otherwise, fix the cause and deploy again"
+    good = [each for each in list_deploys(state, row.stack) if each.status is StackDeployStatus.SUCCEEDED]
+    retry = f", or try `hivemind rollback {row.stack} --stack --to {good[-1].number}`" if good else ""
+    return (
+        f"Fix the cause and deploy again{retry}. If the new version has changed the data, restore that first:"
+        f" `hivemind volume snapshots VOLUME -n {row.stack}` lists the snapshots"
+    )
+
+
+def record_failures(state: State, failed: Sequence[ServiceProgress]) -> list[DeployFailure]:
+    """Build records for the first few failed services. The driver later adds any missing log lines."""
+    failures = []
+    for each in failed[:MAX_FAILURES]:
+        rollout = state.deployments.get(each.deployment_id)
+        if rollout is not None and rollout.status is not DeploymentStatus.COMPLETED:
+            message = f"the update of {each.name} {_OUTCOMES.get(rollout.status, 'was rolled back')}: {each.message}"
+            replicas = rollout.failed_replicas
+        else:
+            message = f"{'job ' if each.kind == 'job' else ''}{each.name} fails: {each.message}"
+            replicas = tuple(
+                FailedReplica(container_id=task.id, node_id=task.node_id, message=task.message)
+                for task in each.culprits[:MAX_REPLICAS]
+                if task.node_id is not None
+            )
+        failures.append(
+            DeployFailure(name=each.name, message=message, deployment_id=each.deployment_id, replicas=replicas)
+        )
+    return failures
+
+
+def _describe(failures: Sequence[DeployFailure]) -> str:
+    return "; ".join(each.message for each in failures)

@@ -1,0 +1,246 @@
+"""Wait for a stack deploy, and print its progress and its result."""
+
+from __future__ import annotations
+
+import math
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import click
+from msgspec.structs import replace
+
+from consensus.model.remedies import suggest_correction, suggest_remedy
+from hivemind.client.address import path_part
+from hivemind.client.answers import typed
+from hivemind.client.errors import ApiError, ClientError, ServerUnreachable
+from hivemind.deploying.errors import DeployError
+from hivemind.deploying.stack_deploy import DeployFailure, FailedReplica, StackDeploy
+from hivemind.deploying.submission import Submission
+from hivemind.deploying.watch import watch_deploy
+from hivemind.progress.app_progress import describe_unserved_domains
+from hivemind.progress.connection import OutputConnection
+from hivemind.progress.diagnosis import explain
+from hivemind.progress.events import print_event
+from hivemind.progress.root_cause import print_evidence, print_next_step
+from hivemind.progress.service_lines import lower_first, show_service_lines
+from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_remark, warn
+from hivemind.terminal.status_lines import is_interactive
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_MAX_URLS = 3
+_MAX_EXPLAINED_SERVICES = 3
+"""The maximum number of services to diagnose after a timeout. The others are usually waiting for these."""
+
+
+class DeployUnsuccessful(DeployError):
+    """A deploy failed, was superseded, or did not finish. The details have already been printed."""
+
+    def __init__(self, reason: str, exit_code: ExitCode = ExitCode.GENERAL) -> None:
+        super().__init__(reason)
+        self.exit_code = exit_code
+
+
+def wait_for_submission(
+    connection: OutputConnection, submission: Submission, timeout_s: float | None
+) -> StackDeploy | None:
+    """Wait for a submitted deploy to succeed, and return it, or None on a cluster below feature level 6.
+
+    `timeout_s` is the maximum wait without progress. It is None for a Git push, which only the cluster's deadlines
+    limit. Raises DeployUnsuccessful or ClientError.
+    """
+    own = connection.in_namespace(submission.stack)
+    if submission.number is not None:
+        limit_s = math.inf if timeout_s is None else timeout_s
+        deploy = follow_deploy(own, submission.stack, submission.number, limit_s)
+        require_success(submission.stack, deploy, submission.list_kept_edits())
+        print_urls(own, submission.stack)
+        return deploy
+    from hivemind.progress.older_clusters import StagedDeploy
+
+    try:
+        StagedDeploy(own, submission, timeout_s).finish()
+    except DeployError as error:
+        raise DeployUnsuccessful(str(error)) from None
+    return None
+
+
+@contextmanager
+def exit_on_failure() -> Iterator[None]:
+    """If the block raises DeployUnsuccessful, exit with its exit code."""
+    try:
+        yield
+    except DeployUnsuccessful as failure:
+        sys.exit(failure.exit_code)
+
+
+def describe_next_steps(stack: str, number: int) -> str:
+    """Return a message on how to resume watching an in-progress deploy, and how to cancel it."""
+    return (
+        f"Deploy {number} continues in the cluster. `hivemind stack wait {stack} --deploy {number}` resumes watching,"
+        f" and `hivemind stack cancel {stack} --deploy {number}` cancels it."
+    )
+
+
+def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout_s: float) -> StackDeploy:
+    """Print a deploy's progress until it ends, and return it. `connection` must be in the stack's namespace.
+
+    Raises DeployUnsuccessful if the deploy is paused or makes no progress for `timeout_s`. Also raises ClientError.
+    """
+    next_steps = describe_next_steps(stack, number)
+    with explain_interrupt(f"Stopped watching. {next_steps}"):
+        try:
+            with show_service_lines() as lines:
+                watch = partial(watch_deploy, on_change=lines.show_deploy, report=print_event)
+                deploy = connection.run(lambda client: watch(client, stack, number, timeout_s=timeout_s))
+                apps = connection.ask(partial(_fetch_apps, deploy)) if deploy.current else []
+                for app in apps:
+                    lines.show_app(app)
+                    for text in describe_unserved_domains(app):
+                        warn(text)
+                lines.finish(deploy)
+        except ClientError as error:
+            if not (isinstance(error, ApiError) and error.status == 404):
+                print_remark(f"Stopped watching. {next_steps}")
+            raise
+        # Print the apps' warnings now, because the cluster learns an image's volumes only once it runs.
+        for app in apps if connection.output == "table" else ():
+            for text in app.get("warnings", ()) if app["replicas"] else ():
+                warn(text)
+        if deploy.is_final:
+            return deploy
+        try:
+            reason = _explain_pause(connection, deploy) if deploy.paused else _explain_timeout(connection, deploy)
+        finally:
+            print_remark(next_steps)
+    raise DeployUnsuccessful(reason)
+
+
+def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] = ()) -> None:
+    """Print the result of a finished deploy, and raise DeployUnsuccessful unless it succeeded.
+
+    `kept_edits` are warnings to print if the deploy was rolled back.
+    """
+    subject = f"deploy {deploy.number} of stack {stack}"
+    if deploy.status == "succeeded":
+        click.echo(f"Deploy {deploy.number} of stack {stack} succeeded.", err=True)
+        if deploy.adoption is not None:
+            print_remark(
+                "The compose project is stopped, and no longer starts at boot. Disable any systemd unit, cron job or"
+                " script that runs `docker compose up`. After checking the site, run `docker compose down` in its"
+                " folder, which keeps its data."
+            )
+        return
+    if deploy.status == "superseded":
+        reason = f"{subject} was {deploy.message}"
+        click.echo(f"hivemind: {reason}. `hivemind stack wait {stack}` watches the newest deploy.", err=True)
+        raise DeployUnsuccessful(reason, ExitCode.CONFLICT)
+    if (cause := deploy.cause) is not None:
+        reason = "; ".join(filter(None, (cause.message, cause.details)))
+        print_remark(f"hivemind: {subject} failed: {reason}")
+        print_evidence(stack, cause)
+    else:
+        _print_failures(stack, deploy)
+    if deploy.adoption is not None and deploy.adoption.stage == "switched":
+        click.echo("The stack has taken the traffic, so the compose project stays stopped.", err=True)
+    elif deploy.adoption is not None and deploy.status == "rolled_back":
+        click.echo(f"Compose project {stack} runs as before. The volumes of the stack are kept.", err=True)
+        if deploy.failures:
+            click.echo("Published ports open only when all services are up, so no service may need one.", err=True)
+    elif deploy.status == "rolled_back":
+        for text in kept_edits:
+            warn(text)
+        if cause is None:
+            click.echo(f"Rolled back stack {stack} to the previous deploy.", err=True)
+    if cause is not None:
+        print_next_step(stack, cause if deploy.adoption is None else replace(cause, outcome=""))
+    raise DeployUnsuccessful(deploy.message)
+
+
+def print_urls(connection: OutputConnection, stack: str) -> None:
+    """At a terminal, print the addresses of a stack whose deploy has succeeded. An error does not change that."""
+    if not is_interactive():
+        return
+    try:
+        urls = connection.ask(lambda client: client.get(f"/stacks/{path_part(stack)}")).get("urls", [])
+    except (ApiError, ServerUnreachable) as error:
+        warn(f"the URL of stack {stack} could not be read: {error}")
+        return
+    for url in urls[:_MAX_URLS]:
+        click.echo(url, err=True)
+
+
+def _explain_pause(connection: OutputConnection, deploy: StackDeploy) -> str:
+    service = deploy.paused[0]
+    reason = f"the update of {service.name} ({service.deployment_id}) is paused: {service.message}"
+    click.echo(f"hivemind: {reason}", err=True)
+    status = connection.ask(lambda client: client.get(f"/deployments/{service.deployment_id}/status"))
+    _print_replicas(typed(status["failed_replicas"], list[FailedReplica]))
+    print_remark(f"`hivemind deployment promote {service.deployment_id}` resumes the update.")
+    return reason
+
+
+def _explain_timeout(connection: OutputConnection, deploy: StackDeploy) -> str:
+    waiting = [each for each in deploy.services if each.state != "ready"]
+    details = "; ".join(f"{each.name}: {lower_first(each.message)}" for each in waiting) or deploy.message
+    reason = f"deploy {deploy.number} has made no progress within --timeout: {details}"
+    click.echo(f"hivemind: {reason}", err=True)
+    for service in [each for each in waiting if each.kind == "app"][:_MAX_EXPLAINED_SERVICES]:
+        explain(connection, service.name)
+    return reason
+
+
+def _print_failures(stack: str, deploy: StackDeploy) -> None:
+    """Report a failed deploy of a node before version 0.8.0, which names no root cause."""
+    click.echo(f"hivemind: deploy {deploy.number} of stack {stack} failed: {deploy.message}", err=True)
+    # Deduplicate, because all services that wait for a failed migration report the same replica.
+    _print_replicas(list({each.container_id: each for it in deploy.failures for each in it.failed_replicas}.values()))
+    if advice := _suggest_next_step(stack, deploy):
+        click.echo(f"Next: {advice}", err=True)
+
+
+def _print_replicas(replicas: Sequence[FailedReplica]) -> None:
+    for replica in replicas:
+        click.echo(f"\n{replica.container_id} on {replica.node_id}: {replica.message}", err=True)
+        click.echo(replica.logs, nl=False, err=True)
+        click.echo(f"Full logs: hivemind container logs {replica.container_id}", err=True)
+
+
+def _suggest_next_step(stack: str, deploy: StackDeploy) -> str:
+    if not deploy.failures:
+        return ""
+    if (
+        deploy.status == "failed"
+        and deploy.adoption is None
+        and (deploy.rollback_changes or deploy.source.kind == "rollback")
+    ):
+        return (
+            f"if the data was migrated, run `hivemind stack rollback {stack} --with-data`, which needs a snapshot or"
+            " a backup. Otherwise, fix the cause and deploy again."
+        )
+    if advice := next((each.advice for each in deploy.failures if each.advice), ""):
+        return advice
+    failure: DeployFailure = deploy.failures[0]
+    reason, logs = next(((each.message, each.logs) for each in failure.failed_replicas), (failure.message, ""))
+    if deploy.status == "rolled_back" or failure.deployment_id:
+        return suggest_correction(reason)
+    return suggest_remedy(f"{failure.name} -n {stack}", reason, logs)
+
+
+async def _fetch_apps(deploy: StackDeploy, client: AsyncRequests) -> list[dict[str, Any]]:
+    """Fetch the apps of a successful deploy.
+
+    Errors only cause a warning, since the deploy has already succeeded.
+    """
+    apps = []
+    for name in (each.name for each in deploy.changes if each.kind == "app" and each.change != "delete"):
+        try:
+            apps.append(await client.get(f"/apps/{path_part(name)}"))
+        except (ApiError, ServerUnreachable) as error:
+            warn(f"the state of {name} after the deploy could not be read: {error}")
+            break
+    return apps

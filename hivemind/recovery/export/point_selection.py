@@ -1,0 +1,257 @@
+"""List the recovery points in a backup location, and choose the one to export."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from itertools import groupby
+from pathlib import Path
+
+import trio
+
+from consensus.model.namespace import flatten_reference
+from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, find_time_limit
+from hivemind.recovery.export.location import Passphrase, translate_read_errors
+from hivemind.recovery.export.point import ExportError, Point, Summary
+from hivemind.recovery.export.stacks import StackPoint
+from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, read_scheduled
+from hivemind.recovery.export.wal import WAL, WalPoint
+from runtime.backups.clusters.choice import read_choice
+from runtime.backups.clusters.incarnations import format_time
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.manifests import PointListing
+from runtime.backups.repository.names import name_base
+from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.sealed_store import SealedStore
+from runtime.databases.catalog import Catalog, parse_damage, parse_entry
+from runtime.volumes.archives import sealing
+from runtime.volumes.archives.archive import DUMP_MARKS
+from runtime.volumes.backups.encrypted_chunks import read_stored
+from runtime.volumes.backups.increments import DATA_FOLDER
+from runtime.volumes.backups.location import DirectoryLocation, Location
+from runtime.volumes.backups.names import (
+    BackupName,
+    explain_ambiguity,
+    list_restore_candidates,
+    measure_backups,
+    parse_name,
+    select_volume_backups,
+)
+from runtime.volumes.backups.store import BackupStore, StoreError
+
+_MAX_SHOWN_NAMES = 10
+_MAX_UNIX_TIME_S = 253_402_300_799
+"""The Unix time of the last second of the year 9999."""
+
+
+async def find_points(
+    location: Location, passphrase: Passphrase, name: str | None = None
+) -> tuple[list[Point], list[str]]:
+    """Return the recovery points of `name` (default: all), and errors for folders that cannot be listed.
+
+    For each name, its default recovery point comes first. Raises ExportError.
+    """
+    try:
+        folders = ["", *sorted(filter(None, await location.open().list_folders()))]
+    except StoreError as error:
+        raise ExportError(str(error)) from error
+    points, problems = list[Point](), list[str]()
+    try:
+        if (repository := await passphrase.unlock(location)) is not None:
+            listing = await repository.list_points(name)
+            points, problems = await _find_in_repository(repository, listing, passphrase), listing.problems
+    except StoreError as error:
+        problems.append(str(error))
+    for folder in folders:
+        if name is None or flatten_reference(name) == (folder or location.name):
+            try:
+                points += await _find_in_folder(location, folder, passphrase)
+            except StoreError as error:
+                problems.append(str(error))
+    return points, problems
+
+
+async def _find_in_repository(repository: Repository, listing: PointListing, passphrase: Passphrase) -> list[Point]:
+    found: list[Point] = []
+    choice = await read_choice(repository, listing.points)
+    for stack in sorted({each.name for each in listing.points}):
+        points = [each for each in listing.points if each.name == stack]
+        meant = choice.select(points)
+        damaged = (await repository.list_points(stack)).damaged if listing.damaged else {}
+        doubt, meant_ids = _explain_stack_doubt(PointListing(meant, damaged)), {each.id for each in meant}
+        wal = {
+            cluster: await _find_stack_wal(
+                repository, [each for each in points if each.incarnation == cluster], passphrase
+            )
+            for cluster in dict.fromkeys(each.incarnation for each in points)
+        }
+        for point in points:
+            found.append(made := StackPoint(repository, point))
+            made.doubt, made.is_automatic = doubt, point.complete and point.id in meant_ids
+            made.describe_alternatives = partial(choice.describe_alternatives, point, points)
+            made.warn_of_absent = partial(repository.warn_of_absent, stack, point.incarnation, point.id)
+            made.newer_commits = _describe_newer_commits(point, wal[point.incarnation])
+        found += (each for of_cluster in wal.values() for each in of_cluster)
+    return found
+
+
+def _describe_newer_commits(point: RecoveryPoint, wal: Sequence[WalPoint]) -> str:
+    """Return a note if the archived WAL of the stack's databases extends beyond `point`, or ""."""
+    newest = max((each.summary for each in wal), key=lambda each: each.at_s, default=None)
+    if newest is None or newest.at_s <= point.at_s:
+        return ""
+    return (
+        f"The export lacks database commits after {format_time(point.at_s)}. The repository has them until"
+        f" {format_time(newest.at_s)}: export them with `--point {newest.point}`."
+    )
+
+
+def _explain_stack_doubt(listing: PointListing) -> str:
+    """Return why the newest point of one stack should not be chosen by default, or ""."""
+    writers = [key for key, _ in groupby(each.incarnation for each in listing.points)]
+    if len(writers) > len(set(writers)):
+        newest = {each.incarnation: each.id for each in reversed(listing.points)}
+        listed = ", ".join(f"{point} of cluster {cluster}" for cluster, point in newest.items())
+        return f"several clusters have backed up this stack during the same period; their newest points are {listed}"
+    try:
+        listing.select(None)
+    except (RepositoryDamaged, NoSuchPoint) as error:
+        return str(error)
+    return ""
+
+
+async def _find_stack_wal(
+    repository: Repository, points: Sequence[RecoveryPoint], passphrase: Passphrase
+) -> list[WalPoint]:
+    """Find the WAL recovery points based on `points`, which must all belong to one stack of one cluster."""
+    open_folder = partial(repository.open_folder, WAL, points[0].name, incarnation=points[0].incarnation)
+    found: list[WalPoint] = []
+    for volume in await open_folder().list_folders():
+        bases = [(point, entry) for point in points for entry in point.volumes if entry.name == volume]
+        backups = {point.id: StackPoint(repository, point).open_volume(entry) for point, entry in bases}
+        store, names = open_folder(volume), [name_base(*each) for each in bases]
+        found += _find_wal(store, await store.list_sizes(), names, backups, passphrase)
+    return found
+
+
+async def _find_in_folder(location: Location, folder: str, passphrase: Passphrase) -> list[Point]:
+    sizes = await _list_sizes(location.open(folder))
+    volumes = {name.volume for text in sizes if (name := parse_name(text)) is not None}
+    by_volume = sorted(
+        (select_volume_backups(volume, sizes) for volume in volumes), key=lambda names: -names[0].began_s
+    )
+    if not by_volume:
+        return []
+    schedule, _, namespace = (folder or location.name).partition("-IN-")
+    title = f"{namespace}/{schedule}" if namespace else schedule
+    names = [name for of_volume in by_volume for name in of_volume]
+    data = await _list_sizes(location.open(folder, DATA_FOLDER)) if any(name.base for name in names) else {}
+    stored, points = measure_backups(names, sizes, data), dict[str, DumpPoint | FilesPoint]()
+    for name, each in zip(names, stored, strict=True):
+        kind = f"{name.dump} dump" if name.dump else "files"
+        summary = Summary(
+            name=title,
+            kind=kind,
+            point=name.text,
+            at_s=name.began_s,
+            encrypted=name.sealed,
+            size_bytes=each.total_bytes,
+        )
+        points[name.text] = (DumpPoint if name.dump else FilesPoint)(
+            summary, partial(read_scheduled, summary, location, folder, passphrase)
+        )
+    points[names[0].text].doubt = explain_ambiguity(list_restore_candidates(stored, names[0].dump))
+    wal = location.open(folder, WAL)
+    return [*points.values(), *_find_wal(wal, await _list_sizes(wal), names, points, passphrase)]
+
+
+def _find_wal(
+    store: BackupStore,
+    sizes: Mapping[str, int],
+    names: Sequence[BackupName],
+    backups: Mapping[str, Point],
+    passphrase: Passphrase,
+) -> Iterator[WalPoint]:
+    damaged = [each.entry for each in map(parse_damage, sizes) if each is not None]
+    catalog = Catalog(filter(None, map(parse_entry, sizes)), names, damaged)
+    chains = [chain for history in catalog.histories for chain in catalog.list_chains(history)]
+    for chain in sorted(chains, key=lambda chain: -chain.until_ms):
+        base, history = backups[chain.backup], chain.base.history
+        if isinstance(base, FilesPoint) and chain.until_ms and chain.seconds[1] <= _MAX_UNIX_TIME_S:
+            summary = Summary(
+                name=base.summary.name,
+                kind="wal",
+                point=chain.base.name,
+                first_s=chain.seconds[0],
+                at_s=chain.seconds[1],
+                encrypted=bool(history.key) or isinstance(store, SealedStore),
+                size_bytes=base.summary.size_bytes + sum(sizes[chunk.name] for chunk, _ in chain.chunks),
+            )
+            forks = catalog.list_forks(history, chain.chunks[-1][0].timeline)
+            yield WalPoint(summary, base, chain, forks, store, passphrase)
+
+
+async def _list_sizes(store: BackupStore) -> dict[str, int]:
+    return {each.name: each.size_bytes for each in await store.stored()}
+
+
+async def find_in_file(path: Path, passphrase: Passphrase) -> Point:
+    """Open a single backup file as a recovery point. Its kind is detected from its contents, not its name.
+
+    Raises ExportError, OSError.
+    """
+    location, name, status = DirectoryLocation(path.parent), parse_name(path.name), await trio.Path(path).stat()
+    store = location.open()
+
+    async def read_start(secret: bytes | None) -> bytes:
+        async with read_stored(store, path.name, secret) as pieces:
+            return await anext(pieces, b"")
+
+    with translate_read_errors(path.name):
+        start = await read_start(None)
+        if encrypted := start.startswith(sealing.MAGIC):
+            start = await read_start(await passphrase.match(store, path.name))
+    is_dump = start.startswith(tuple(DUMP_MARKS.values()))
+    summary = Summary(
+        name=path.name,
+        kind="dump" if is_dump else "files",
+        point=path.name,
+        at_s=status.st_mtime if name is None else name.began_s,
+        encrypted=encrypted,
+        size_bytes=status.st_size,
+    )
+    return (DumpPoint if is_dump else FilesPoint)(summary, partial(read_scheduled, summary, location, "", passphrase))
+
+
+def select_points(points: Sequence[Point], wanted: str | None) -> Sequence[Point]:
+    """Filter recovery points by `wanted`: a kind, a full or partial ID, or a time.
+
+    For a time, return each name's newest point at or before it. Raises ExportError if nothing matches.
+    """
+    if wanted is None:
+        return points
+    if (limit_s := find_time_limit(wanted)) is not None:
+        earlier = [each for each in points if each.is_automatic and each.summary.at_s <= limit_s]
+        if not earlier:
+            until = f" at or before {wanted}" if limit_s < math.inf else ""
+            raise ExportError(f"there is no complete recovery point{until}; --point selects any other by its ID")
+        return list({each.summary.name: each for each in reversed(earlier)}.values())[::-1]
+    exact = [each for each in points if wanted in (each.summary.point, each.summary.kind)]
+    if found := exact or [each for each in points if wanted in each.summary.point]:
+        return found
+    raise ExportError(f"--point: there is no recovery point {wanted!r}; without it, the command lists them")
+
+
+def choose_point(points: Sequence[Point], wanted: str | None) -> Point:
+    """Return the single recovery point that `wanted` selects, by default the newest. Raises ExportError."""
+    wanted = None if wanted == "latest" else wanted
+    points = select_points(points, wanted)
+    if len(names := sorted({each.summary.name for each in points})) > 1:
+        raise ExportError(f"NAME: expected one of {', '.join(names[:_MAX_SHOWN_NAMES])}")
+    if wanted is None and points[0].doubt:
+        raise ExportError(f"choose a recovery point with --point: {points[0].doubt}")
+    if wanted is not None and len(points) > 1:
+        shown = ", ".join(each.summary.point for each in points[:_MAX_SHOWN_NAMES])
+        raise ExportError(f"--point: {wanted!r} matches {len(points)} recovery points: {shown}")
+    return (select_points(points, "latest") if wanted is None else points)[0]

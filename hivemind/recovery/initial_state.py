@@ -1,0 +1,159 @@
+"""Prepare the initial state of a cluster that is restored from a backup repository. Does no I/O.
+
+The state already contains a pending restore for each stack, so no container can start before its data is restored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from consensus.apply import alert, copy_record, pipeline_run, restore, run, volume, volume_data
+from consensus.apply.draft import Draft
+from consensus.commands import BeginRestore, DeleteVolume, ResetVolume
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.backup import Target
+from consensus.model.backup_policy import StateUploads
+from consensus.model.cloud_machine import MACHINE_LABEL, POOL_LABEL, ZONE_LABEL
+from consensus.model.cluster import REHEARSAL
+from consensus.model.namespace import short
+from consensus.model.pipeline_run import PipelineRunStatus
+from consensus.model.restore import PathRestore, Restore, RestoreSource, RestoreStatus
+from consensus.model.run import JobRunStatus
+from consensus.model.stack_contents import seal_contents
+from consensus.outcomes import Refusal
+from consensus.queries.backups.restores import find_volume
+from consensus.queries.backups.stack_backups import list_captured_volumes, list_stacks, list_workloads
+from consensus.queries.stacks.stack_history import describe_reverted_deploys
+from consensus.store import lookups
+from consensus.store.state import State
+from hivemind.recovery.cluster_plan import ClusterPlan
+
+_INTERRUPTED = "the cluster was restored from a backup"
+
+
+def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], node_id: str, draft: Draft) -> None:
+    """Turn the saved state in `draft` into the restored cluster's initial state, following `plan`.
+
+    `target` is the repository's current location. Raises ValueError if a stack's restore is rejected.
+    """
+    if (policy := draft.state.backup_policy) is not None:
+        draft.put(replace(policy, access=replace(policy.access, target=target), uploads=StateUploads()))
+    _end_runs(draft)
+    _drop_unsaved_data(draft, plan)
+    if draft.state.is_rehearsal:
+        _suspend_schedules(draft)
+    for stack in plan.stacks:
+        point = stack.point
+        reverted = "" if stack.contents is None else describe_reverted_deploys(draft.state, point.name, point.at_s)
+        row = Restore(
+            stack=point.name,
+            warnings=(f"this undoes {reverted}",) if reverted else (),
+            kind="cluster",
+            lacks_data=True,
+            source=RestoreSource(stack=point.name, point=point.id, incarnation=point.incarnation, at_s=point.at_s),
+            volumes=stack.volumes,
+            paths=tuple(
+                PathRestore(path=each.host_path, node_id=node_id, is_file=each.is_file, size_bytes=each.data.size_bytes)
+                for each in stack.host_paths
+            ),
+            contents=None if stack.contents is None else seal_contents(stack.contents, seal),
+        )
+        if isinstance(outcome := restore.begin(draft, BeginRestore(row)), Refusal):
+            raise ValueError(f"stack {point.name} cannot be restored: {outcome.message}")
+    for name in sorted(set(list_stacks(draft.state)) - {stack.point.name for stack in plan.stacks}):
+        _block_apps_with_anonymous_volumes(draft, name)
+
+
+def _block_apps_with_anonymous_volumes(draft: Draft, stack: str) -> None:
+    """Record a failed restore, to block apps whose anonymous volumes are lost.
+
+    Unlike apps with named volumes, they would otherwise start with empty data.
+    """
+    state = draft.state
+    lost = (each.name for each in list_captured_volumes(state, stack))
+    if not (held := state.find(lookups.APP_VOLUMES_BY_VOLUME, *lost)):
+        return
+    row = Restore(
+        stack=stack,
+        number=1,
+        kind="cluster",
+        status=RestoreStatus.FAILED,
+        message="there is no complete and readable recovery point",
+        lacks_data=True,
+        spared=tuple(short(each.name) for each in list_workloads(state, stack) if each.name not in held),
+        source=RestoreSource(stack=stack),
+        created_at_s=draft.time_s,
+        finished_at_s=draft.time_s,
+    )
+    draft.put(row)
+
+
+def list_restored_volumes(plan: ClusterPlan) -> set[str]:
+    names = ((stack.point.name, each.name) for stack in plan.stacks for each in stack.volumes)
+    return {found.name for stack, name in names if (found := find_volume(plan.image.state, stack, name))}
+
+
+def _end_runs(draft: Draft) -> None:
+    """End all unfinished job, pipeline and backup runs, and skip the scheduled runs that were missed.
+
+    The lost cluster probably finished these runs after it saved its state, and started the ones that were due.
+    """
+    state = draft.state
+    for _, job in sorted(state.jobs.items()):
+        draft.put_job(replace(job, scheduled_until_s=draft.time_s))
+        for each in state.list_runs(job.name):
+            if not each.status.finished:
+                run.finish(draft, each, JobRunStatus.STOPPED, _INTERRUPTED)
+    for _, pipeline in sorted(state.pipelines.items()):
+        draft.put(replace(pipeline, scheduled_until_s=draft.time_s))
+    for _, build in sorted(state.pipeline_runs.items()):
+        if not build.status.ended:
+            pipeline_run.end_as(draft, build, PipelineRunStatus.CANCELED, _INTERRUPTED)
+    for _, schedule in sorted(state.backup_schedules.items()):
+        draft.put(replace(schedule, running=None, scheduled_until_s=draft.time_s))
+
+
+def _drop_unsaved_data(draft: Draft, plan: ClusterPlan) -> None:
+    """Remove snapshot records, and reset volumes that were not meant to be backed up, so they start empty.
+
+    Only the replicated state changes; no files are touched.
+    """
+    before = plan.image.state
+    needed = {each.name for stack in list_stacks(before) for each in list_captured_volumes(before, stack)}
+    needed |= list_restored_volumes(plan) | {each.spec.volume for each in before.backup_schedules.values()}
+    for _, copy in sorted(draft.state.live_copies.items()):
+        if (owner := draft.state.volumes.get(copy.volume)) is None or owner.node_id != copy.node_id:
+            copy_record.forget_live(draft, copy)
+    for name, row in sorted(draft.state.volumes.items()):
+        # If the change is rejected, the volume stays missing and is reported to the user.
+        if row.snapshot:
+            volume.delete(draft, DeleteVolume(name))
+        elif row.type == "local" and name not in needed:
+            volume_data.reset(draft, ResetVolume(name))
+
+
+def _suspend_schedules(draft: Draft) -> None:
+    for _, schedule in sorted(draft.state.backup_schedules.items()):
+        draft.put(replace(schedule, spec=replace(schedule.spec, suspended=True)))
+    message = f"{REHEARSAL}: scheduled jobs, backups, notifications and outbound traffic are suspended"
+    alert.raise_kind(draft, AlertKind.REHEARSAL, "", Severity.INFO, "cluster", message)
+
+
+def merge_labels(state: State) -> dict[str, str]:
+    """Merge the labels of all lost nodes for the single node that replaces them.
+
+    The first node wins a conflict.
+
+    Hivemind's own labels can reserve a node for a tenant or weaken its isolation, so they are kept only if all nodes
+    agree.
+    """
+    nodes = [node.all_labels for _, node in sorted(state.nodes.items(), reverse=True)]
+    return {
+        key: value
+        for labels in nodes
+        for key, value in labels.items()
+        if key not in (MACHINE_LABEL, POOL_LABEL, ZONE_LABEL)
+        and (not key.startswith("hivemind.") or all(each.get(key) == value for each in nodes))
+    }

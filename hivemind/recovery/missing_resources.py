@@ -1,0 +1,221 @@
+"""List what is missing after a cluster permanently lost machines, with commands to restore each item.
+
+Does no I/O.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import TypeVar
+
+from msgspec import Struct
+from nacl.exceptions import CryptoError
+
+from consensus.model.affinity import Term, parse_affinity
+from consensus.model.cloud_machine import MachinePhase
+from consensus.model.cluster_image import ClusterImage, ImageVersion
+from consensus.model.namespace import DEFAULT, short
+from consensus.model.secret import Secret
+from consensus.model.versions import version_id
+from consensus.model.volume import FOLDER_IMAGES, Volume
+from consensus.queries.backups.recovery import find_recovery, format_archive_restore
+from consensus.queries.backups.stack_backups import list_stacks, list_uncovered
+from consensus.queries.security import sealed
+from consensus.store.state import State
+from hivemind.credentials.sealing import unseal
+
+_Row = TypeVar("_Row", Volume, ClusterImage, Secret)
+
+
+class MissingResource(Struct, frozen=True):
+    """A description of a missing resource, and the command that restores it.
+
+    Words in capitals are placeholders.
+    """
+
+    what: str
+    command: str
+
+
+def list_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[MissingResource]:
+    """List the data, images, labels and taints that existed only on nodes other than `remaining`."""
+    for _, volume in _list_persistent_rows(state, state.volumes):
+        if volume.is_bound and volume.node_id is not None and volume.node_id not in remaining:
+            yield _describe_volume(state, volume)
+    for _, image in _list_persistent_rows(state, state.cluster_images):
+        version = image.current
+        if version is not None and not any(holder in remaining for holder in version.holders):
+            lack = _describe_image(image, version)
+            automatic = "hivemind image held    # it is reloaded automatically from the backup repository"
+            yield lack if state.backup_policy is None else MissingResource(lack.what, automatic)
+    for _, node in sorted(state.nodes.items()):
+        if node.id in remaining:
+            continue
+        if labels := [f"{key}={value}" for key, value in sorted(node.labels.items())]:
+            yield MissingResource(f"the labels of node {node.id}", _command("node label NODE", *labels))
+        if taints := [f"{t.key}={t.value}:{t.effect}" if t.value else f"{t.key}:{t.effect}" for t in node.taints]:
+            yield MissingResource(f"the taints of node {node.id}", _command("node taint NODE", *taints))
+
+
+def list_unrestored(state: State, volumes: Collection[str], blobs: Collection[str]) -> Iterator[MissingResource]:
+    """List what a restored cluster is still missing, given the `volumes` and image `blobs` in its repository."""
+    for name, volume in sorted(state.volumes.items()):
+        if volume.is_bound and volume.node_id is not None and name not in volumes:
+            if volume.type == "local" and find_recovery(state, volume, without_node=True, is_outdated=True) is None:
+                what = f"the data of volume {short(name)} in namespace {volume.namespace}, which has no complete backup"
+                reset = _command("volume reset", short(name), namespace=volume.namespace)
+                yield MissingResource(
+                    what, f"{_command('backup ls', volume.namespace)}    # or, to start empty: {reset}"
+                )
+            else:
+                yield _describe_volume(state, volume)
+    for stack in list_stacks(state):
+        for path in (what for what, _ in list_uncovered(state, stack, read_only=True) if what.startswith("/")):
+            yield MissingResource(f"the host path {path} of stack {stack}", f"cp -a YOUR_COPY {shlex.quote(path)}")
+    for _, image in sorted(state.cluster_images.items()):
+        if image.current is not None and any(digest not in blobs for digest in image.current.blobs):
+            yield _describe_image(image, image.current)
+    for address in () if state.is_rehearsal else sorted(state.addresses):
+        yield MissingResource(
+            f"the floating address {address}, which is suspended", _command("address create", address)
+        )
+
+
+def list_included_paths(state: State, restored: Collection[str]) -> Iterator[MissingResource]:
+    """List the host paths that have backups but are not among the `restored` paths."""
+    for stack, row in sorted(state.stack_backups.items()):
+        for path in sorted(row.settings.included.difference(restored)):
+            command = _command("backup restore", stack, "--host-path", path, "--only-host-paths")
+            yield MissingResource(f"the host path {path} of stack {stack}, which is restored only on request", command)
+
+
+def list_unplaceable(state: State, labels: Mapping[str, str]) -> Iterator[MissingResource]:
+    """List the apps whose node affinity excludes a node with `labels`.
+
+    Architecture is ignored, as it is not known yet.
+    """
+    for name, app in sorted(state.apps.items()):
+        terms: Sequence[Term] = ()
+        # An app with an invalid constraint did not run before, either.
+        with suppress(ValueError):
+            terms = parse_affinity(app.spec.node_affinity or "")
+        if not all(term.holds(labels) for term in terms if term.key != "node.arch"):
+            what = f"a node for app {name}, which needs {app.spec.node_affinity}"
+            yield MissingResource(
+                what, "hivemind cluster token    # add such a node, or deploy the app without the constraint"
+            )
+
+
+def _describe_image(image: ClusterImage, version: ImageVersion) -> MissingResource:
+    what = f"image {image.name} in namespace {image.namespace}"
+    if image.name.startswith(FOLDER_IMAGES):
+        return MissingResource(what, "hivemind stack deploy    # in the project's folder")
+    if version.made_from:
+        build = _command("image build -t", image.name, "FOLDER", namespace=image.namespace)
+        return MissingResource(what, f"{build}    # for a stack: hivemind stack deploy")
+    return MissingResource(what, _command("image push", image.name, namespace=image.namespace))
+
+
+def _describe_volume(state: State, volume: Volume) -> MissingResource:
+    name = short(volume.name)
+    what = f"the data of volume {name} in namespace {volume.namespace}, which was on node {volume.node_id}"
+    if volume.type == "hostpath":
+        return MissingResource(
+            f"{what} in {volume.path}", f"hivemind daemon --name {volume.node_id}    # on a machine with it"
+        )
+    command = partial(_command, namespace=volume.namespace)
+    recovery = find_recovery(state, volume, without_node=True, is_outdated=True)
+    remark = f"or, if its machine joins again: {command('volume kept', 'ls')}"
+    from_file = command("volume restore", name, "FILE", "--node", "NODE")
+    if recovery is not None and recovery.schedule is not None and recovery.schedule.last_good is None:
+        remark = f"if the schedule has made no backup: {from_file}; {remark}"
+    if recovery is None:
+        first = from_file
+    elif recovery.kind == "archive":
+        first = format_archive_restore(recovery.database, volume.namespace)
+        remark = f"to the last second of {recovery.source}; {remark}"
+    elif recovery.kind == "point":
+        first = _command("backup restore", volume.namespace)
+    elif recovery.kind == "files":
+        first = command("volume backup-schedule restore", recovery.schedule_name, "--node", "NODE")
+    else:
+        # A dump is loaded by the running app, which needs an empty volume to start.
+        first, load = (
+            command("volume reset", name),
+            command("volume backup-schedule restore", recovery.schedule_name),
+        )
+        remark = f"and once its app runs: {load}; {remark}"
+    return MissingResource(what, f"{first}    # {remark}")
+
+
+def list_lost_with_identity(state: State) -> Iterator[MissingResource]:
+    """List what depended on the old cluster's ID and CA, which a restored cluster does not keep."""
+    if domains := sorted(short(name) for name, row in state.certificates.items() if row.source == "cluster"):
+        what = f"the trust of clients in {', '.join(domains)}, whose new certificates are from the new CA"
+        yield MissingResource(what, "hivemind admin ca > ca.pem")
+    if state.join_tokens:
+        yield MissingResource(
+            f"the join tokens {', '.join(sorted(state.join_tokens))}", "hivemind cluster token --ttl 24h"
+        )
+    for name, machine in sorted(state.cloud_machines.items()):
+        if machine.phase is not MachinePhase.FAILED:
+            what = f"control of cloud machine {name}, which stays at {machine.spec.provider} until you delete it there"
+            yield MissingResource(what, "hivemind cloud ls")
+
+
+def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[MissingResource]:
+    """List the values in `state` that `member_keys` cannot decrypt, and that the cluster cannot regenerate."""
+    lost = {key for key, row in state.data_keys.items() if not _can_decrypt(row.key_sealed, member_keys)}
+    for name, secret in _list_persistent_rows(state, state.secrets):
+        if state.secret_versions[version_id(name, secret.version)].data_key in lost:
+            command = _command("secret update", short(name), "FILE", namespace=secret.namespace)
+            yield MissingResource(f"the value of secret {name}", command)
+    for name, row in sorted(state.certificates.items()):
+        if row.source == "uploaded" and lost.intersection(row.data_keys):
+            command = _command("certificate update", short(name), "CERTIFICATE", "KEY", namespace=row.namespace)
+            yield MissingResource(f"the key of certificate {name}", command)
+    for user_id, factor in sorted(state.second_factors.items()):
+        if factor.is_confirmed and not _can_decrypt(factor.secret_sealed, member_keys):
+            what = f"the 2FA secret of user {user_id}, whose recovery codes still work"
+            yield MissingResource(what, _command("totp reset", user_id))
+    for name, share in sorted(state.volumes.items()):
+        if not all(_can_decrypt(value, member_keys) for value in sealed.list_values(share)):
+            command = _command("volume rm", short(name), namespace=share.namespace)
+            yield MissingResource(
+                f"the password of volume {name}", f"{command}    # then create it again; the server keeps the data"
+            )
+    if (policy := state.backup_policy) is not None and not _can_decrypt(policy.access.key_sealed, member_keys):
+        yield MissingResource(
+            "the key of the backup repository", "hivemind backup init LOCATION --passphrase-file FILE"
+        )
+    for name, schedule in sorted(state.backup_schedules.items()):
+        spec, volume = schedule.spec, state.volumes.get(schedule.spec.volume)
+        options = []
+        if spec.passphrase_sealed is not None and not _can_decrypt(spec.passphrase_sealed, member_keys):
+            options += ["--passphrase-file", "FILE"]
+        if not all(_can_decrypt(value, member_keys) for value in sealed.list_values(spec.target)):
+            options += ["--s3-access-key-id", "ID", "--s3-secret-key-file", "FILE"]
+        if options:
+            namespace = DEFAULT if volume is None else volume.namespace
+            command = _command("volume backup-schedule update", short(name), *options, namespace=namespace)
+            yield MissingResource(f"the keys of backup schedule {name}", command)
+
+
+def _list_persistent_rows(state: State, rows: Mapping[str, _Row]) -> list[tuple[str, _Row]]:
+    """Return the rows sorted by key, excluding the temporary copies made by restore tests."""
+    return [(key, row) for key, row in sorted(rows.items()) if not state.is_restore_test(row.namespace)]
+
+
+def _can_decrypt(value: bytes, member_keys: Sequence[bytes]) -> bool:
+    with suppress(CryptoError):
+        unseal(value, *member_keys)
+        return True
+    return False
+
+
+def _command(words: str, *arguments: str, namespace: str = DEFAULT) -> str:
+    place = () if namespace == DEFAULT else ("-n", namespace)
+    return f"hivemind {words} {shlex.join((*arguments, *place))}"

@@ -1,0 +1,36 @@
+"""Query all nodes for the version of Hivemind that they run, for cluster upgrades."""
+
+from __future__ import annotations
+
+from api.containers.fan_out import ask_nodes
+from consensus.raft import RaftNode
+from consensus.replica.state_machine import StateMachine
+from hivemind.installation.services import INSTALLATION, Installation
+from hivemind.upgrade.plan import ClusterInventory
+from runtime.container_access import NodeUnreachable
+from runtime.peers.errors import PeerRefusal
+from runtime.peers.nodes import Nodes
+
+
+async def fetch_cluster_inventory(fsm: StateMachine, raft: RaftNode, nodes: Nodes) -> ClusterInventory:
+    """Return the cluster's state and each node's installation.
+
+    Unresponsive nodes are listed, not raised as errors.
+    """
+
+    async def ask(node_id: str) -> Installation | None:
+        try:
+            return await nodes.call(node_id, INSTALLATION, None)
+        except NodeUnreachable as error:
+            if isinstance(error.__cause__, PeerRefusal) and error.__cause__.code == "unknown_service":
+                return None
+            raise
+
+    answers, problems = await ask_nodes(fsm.state, None, ask)
+    return ClusterInventory(
+        state=fsm.state,
+        leader=raft.leader_id,
+        voters=raft.voters,
+        installations=answers,
+        silent={each.node_id: each.message for each in problems},
+    )

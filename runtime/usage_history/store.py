@@ -1,0 +1,324 @@
+"""An in-memory, size-bounded store for the usage history of a node and its containers. Does no I/O."""
+
+from __future__ import annotations
+
+import math
+from array import array
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from consensus.model.namespace import short
+from runtime.usage_history.series import CPU, MEMORY, METRIC_COUNT, REQUEST_METRIC_COUNT, Sample, Series
+from runtime.usage_history.usage import Usage, UsageQuery, UsageSeries
+
+SLOT_S = 15
+"""The length of a time slot, which is the interval between two samples. All nodes sample at its multiples."""
+KEPT_SLOTS = 6 * 3600 // SLOT_S
+MAX_SAMPLES = 600_000
+"""The limit on stored samples, which take at most 12 MB. With more than 400 containers, the history gets shorter."""
+MAX_REQUEST_SAMPLES = 300_000
+"""The limit on request samples of individual replicas, which may run on any node: 4 MB.
+
+Exceeding it shortens only their history.
+"""
+MAX_DELETED_CONTAINERS = 200
+"""The number of containers of deleted apps and jobs whose samples are kept."""
+_SERIES_COST = 20
+"""The memory overhead of a series, expressed as a number of samples."""
+
+
+class Owner(Struct, frozen=True, array_like=True):
+    """The key and namespace of the app or job that a container belongs to."""
+
+    app: str
+    namespace: str
+
+
+class RequestSamples(Struct, frozen=True):
+    """The request rates in one time slot, for the apps and the replicas (on any node) that received requests.
+
+    `replicas` maps a replica's id to its owner and its sample.
+    """
+
+    apps: Mapping[Owner, Sample] = {}
+    replicas: Mapping[str, tuple[Owner, Sample]] = {}
+
+
+_NO_REQUESTS = RequestSamples()
+
+
+class _Stored(Struct, frozen=True, array_like=True):
+    start: int
+    figures: list[bytes]
+    owner: Owner | None = None
+
+
+class _File(Struct, frozen=True, kw_only=True):
+    slot_s: int
+    node: _Stored
+    containers: dict[str, _Stored]
+    requests: list[_Stored] = []
+    replica_requests: dict[str, _Stored] = {}
+
+
+class UsageStore:
+    """Holds the usage samples of the last hours.
+
+    Attributes:
+        node: the samples of the machine itself. Slots without one were not sampled.
+    """
+
+    def __init__(self, node_id: str) -> None:
+        self._node_id = node_id
+        self.node = Series(0)
+        self._containers: dict[str, Series] = {}
+        self._owners: dict[str, Owner] = {}
+        self._requests: dict[Owner, Series] = {}
+        self._replica_requests: dict[tuple[str, Owner], Series] = {}
+
+    def add(
+        self,
+        slot: int,
+        node: Sample,
+        containers: Mapping[str, tuple[Owner, Sample]],
+        requests: RequestSamples = _NO_REQUESTS,
+    ) -> None:
+        """Add the samples of a time slot, which must be later than all previous slots."""
+        if self.node.end - slot > KEPT_SLOTS:
+            # The stored history came from a clock that was ahead, and would block new samples until that time.
+            self._drop_old(self.node.end + KEPT_SLOTS)
+            self.node = Series(slot)
+        if not len(self.node.figures[0]):
+            self.node.start = slot
+        if slot < self.node.end:
+            return  # the clock was set back
+        if slot - self.node.end > KEPT_SLOTS:
+            self.node = Series(slot)
+        self.node.put(slot, node)
+        for container_id, (owner, sample) in containers.items():
+            self._owners.setdefault(container_id, owner)
+            _put(self._containers, container_id, slot, sample)
+        for owner, sample in requests.apps.items():
+            _put(self._requests, owner, slot, sample)
+        for replica, (owner, sample) in requests.replicas.items():
+            _put(self._replica_requests, (replica, owner), slot, sample)
+        self._drop_old(slot)
+
+    def forget_deleted(self, exists: Callable[[Owner], bool]) -> None:
+        """Drop the history of deleted apps and jobs, except for the `MAX_DELETED_CONTAINERS` most recently sampled
+        containers.
+
+        Otherwise, where each deploy or job has a new name, they would displace the history of running containers.
+        """
+        deleted = [name for name, owner in self._owners.items() if not exists(owner)]
+        for name in _oldest(self._containers, deleted):
+            del self._containers[name], self._owners[name]
+        for key in _oldest(self._replica_requests, [key for key in self._replica_requests if not exists(key[1])]):
+            del self._replica_requests[key]
+
+    def _drop_old(self, slot: int) -> None:
+        first = _first_kept(slot, self._replica_requests.values(), MAX_REQUEST_SAMPLES)
+        _drop_before(self._replica_requests, first)
+        first = _first_kept(slot, [*self._containers.values(), *self._requests.values()], MAX_SAMPLES)
+        self.node.drop_before(first)
+        _drop_before(self._containers, first)
+        for container_id in self._owners.keys() - self._containers.keys():
+            del self._owners[container_id]
+        _drop_before(self._requests, first)
+
+    def read(self, query: UsageQuery) -> list[UsageSeries]:
+        """Return the mean usage per interval for a query. An app's sum includes each container only while it ran."""
+        steps = QueryIntervals(query, self.node)
+        if query.by == "node":
+            return [UsageSeries(name=self._node_id, usage=steps.means([self.node], self._requests.values()))]
+        chosen = {container_id: owner for container_id, owner in self._owners.items() if _matches_query(query, owner)}
+        groups: dict[tuple[str, Owner], list[Series]] = {}
+        for container_id, owner in chosen.items():
+            series = self._containers[container_id]
+            if steps.has(series):
+                name = container_id if query.by == "container" else owner.app
+                groups.setdefault((name, owner), []).append(series)
+        # This includes requests to apps and containers on other nodes.
+        all_requests = self._replica_requests
+        if query.by == "app":
+            all_requests = {(owner.app, owner): series for owner, series in self._requests.items()}
+        requests = {
+            (name, owner): [series]
+            for (name, owner), series in all_requests.items()
+            if steps.has(series) and _matches_query(query, owner)
+        }
+        return [
+            UsageSeries(
+                name=name,
+                namespace=owner.namespace,
+                app=owner.app,
+                usage=steps.means(groups.get((name, owner), ()), requests.get((name, owner), ())),
+            )
+            for name, owner in sorted(groups.keys() | requests.keys(), key=lambda item: item[0])
+        ]
+
+    def encoded(self) -> bytes:
+        containers = {name: _stored(series, self._owners[name]) for name, series in self._containers.items()}
+        file = _File(
+            slot_s=SLOT_S,
+            node=_stored(self.node),
+            containers=containers,
+            requests=[_stored(series, owner) for owner, series in self._requests.items()],
+            replica_requests={name: _stored(series, owner) for (name, owner), series in self._replica_requests.items()},
+        )
+        return msgspec.msgpack.encode(file)
+
+    def restore(self, data: bytes) -> None:
+        """Load what `encoded` returned. Raises msgspec.DecodeError."""
+        file = msgspec.msgpack.decode(data, type=_File)
+        if file.slot_s != SLOT_S:
+            return
+        self.node = _restored(file.node)
+        rows = {name: row for name, row in file.containers.items() if row.owner is not None}
+        self._containers = {name: _restored(row) for name, row in rows.items()}
+        self._owners = {name: row.owner for name, row in rows.items() if row.owner is not None}
+        self._requests = {
+            row.owner: _restored(row, REQUEST_METRIC_COUNT) for row in file.requests if row.owner is not None
+        }
+        self._replica_requests = {
+            (name, row.owner): _restored(row, REQUEST_METRIC_COUNT)
+            for name, row in file.replica_requests.items()
+            if row.owner is not None
+        }
+
+
+_Key = TypeVar("_Key", str, Owner, tuple[str, Owner])
+
+
+def _put(all_series: dict[_Key, Series], key: _Key, slot: int, sample: Sample) -> None:
+    series = all_series.get(key)
+    if series is None or slot - series.end > KEPT_SLOTS:
+        series = all_series[key] = Series(slot, count=len(sample))
+    series.put(slot, sample)
+
+
+def _oldest(all_series: dict[_Key, Series], keys: list[_Key]) -> list[_Key]:
+    """Return the keys to evict: all but the `MAX_DELETED_CONTAINERS` whose series end latest."""
+    return sorted(keys, key=lambda key: all_series[key].end)[:-MAX_DELETED_CONTAINERS]
+
+
+def _first_kept(slot: int, known: Collection[Series], most_samples: int) -> int:
+    """Return the first slot to keep, so that the series hold about `most_samples` samples up to `slot`."""
+    samples = sum(series.end - series.start + _SERIES_COST for series in known)
+    if samples <= most_samples:
+        return slot + 1 - KEPT_SLOTS
+    length = slot + 1 - min(series.start for series in known)
+    return slot + 1 - min(KEPT_SLOTS, length * most_samples // samples)
+
+
+def _drop_before(all_series: dict[_Key, Series], slot: int) -> None:
+    for key, series in list(all_series.items()):
+        series.drop_before(slot)
+        if series.end <= slot:
+            del all_series[key]
+
+
+def _stored(series: Series, owner: Owner | None = None) -> _Stored:
+    return _Stored(series.start, [figure.tobytes() for figure in series.figures], owner)
+
+
+def _matches_query(query: UsageQuery, owner: Owner) -> bool:
+    return not query.app or (owner.namespace, short(owner.app)) == (query.namespace, query.app)
+
+
+def _restored(row: _Stored, count: int = METRIC_COUNT) -> Series:
+    figures = tuple(array("f") for _ in range(count))
+    for figure, data in zip(figures, row.figures, strict=False):
+        figure.frombytes(data[: len(data) // 4 * 4])
+    length = min(map(len, figures))
+    for figure in figures:
+        del figure[length:]
+    return Series(row.start, figures)
+
+
+class QueryIntervals:
+    """Splits a query's time range into intervals, and averages series over each interval.
+
+    A mean covers only the slots in which the node was sampled.
+    """
+
+    def __init__(self, query: UsageQuery, node: Series) -> None:
+        self._slots = max(1, query.step_s // SLOT_S)
+        self._first = int(query.since_s // SLOT_S) // self._slots * self._slots
+        self._count = count_intervals(query)
+        # The first sample after a start has no rates.
+        self._with_rates = self._sampled(node, CPU)
+        self._with_memory = self._sampled(node, MEMORY)
+
+    def has(self, series: Series) -> bool:
+        """Return whether the series has samples in the queried intervals."""
+        return series.end > self._first and series.start < self._first + self._count * self._slots
+
+    def means(self, group: Iterable[Series], requests: Iterable[Series] = ()) -> Usage:
+        """Sum the container series in `group` and the series in `requests`, and return the means per interval."""
+        usage = self._lists(list(group), METRIC_COUNT)
+        led = self._lists(list(requests), REQUEST_METRIC_COUNT)
+        return Usage(
+            cpu=usage[0],
+            memory=usage[1],
+            received=usage[2],
+            sent=usage[3],
+            connections=usage[4],
+            requests=led[0],
+            errors=led[1],
+            response=led[2],
+        )
+
+    def _lists(self, group: list[Series], count: int) -> list[list[float | None]]:
+        lists: list[list[float | None]] = []
+        for number in range(count):
+            sampled = self._with_memory if count == METRIC_COUNT and number == MEMORY else self._with_rates
+            sums = [0.0] * self._count
+            known = [False] * self._count
+            for series in group:
+                self._add(series, series.figures[number], sums, known)
+            lists.append(
+                [
+                    _rounded(total / count) if is_known and count else None
+                    for total, count, is_known in zip(sums, sampled, known, strict=True)
+                ]
+            )
+        return lists
+
+    def _range(self, series: Series, step: int) -> slice:
+        """Return the slice of a series' arrays that belongs to interval number `step`."""
+        begin = self._first + step * self._slots - series.start
+        return slice(max(0, begin), max(0, begin + self._slots))
+
+    def _sampled(self, node: Series, number: int) -> list[int]:
+        """Count the node's samples of one metric in each interval."""
+        figure = node.figures[number]
+        return [sum(not math.isnan(value) for value in figure[self._range(node, step)]) for step in range(self._count)]
+
+    def _add(self, series: Series, figure: array[float], sums: list[float], known: list[bool]) -> None:
+        first = max(0, (series.start - self._first) // self._slots)
+        last = min(self._count, (series.end - self._first - 1) // self._slots + 1)
+        for step in range(first, last):
+            values = figure[self._range(series, step)]
+            total = math.fsum(values)
+            if math.isnan(total):
+                present = [value for value in values if not math.isnan(value)]
+                if not present:
+                    continue
+                total = math.fsum(present)
+            sums[step] += total
+            known[step] = True
+
+
+def count_intervals(query: UsageQuery) -> int:
+    """Return the number of intervals that the query covers, including those of `since_s` and `until_s`."""
+    step_s = max(SLOT_S, query.step_s // SLOT_S * SLOT_S)
+    return int(query.until_s // step_s) - int(query.since_s // step_s) + 1
+
+
+def _rounded(value: float) -> float:
+    """Round to 6 significant digits, the precision of the stored 32-bit floats."""
+    return float(f"{value:.6g}")

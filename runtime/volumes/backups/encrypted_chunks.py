@@ -1,0 +1,137 @@
+"""Encrypts backups as they are streamed to a store, and decrypts them as they are read back."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+from typing import IO, cast
+
+import trio
+
+from runtime.volumes.archives import sealing
+from runtime.volumes.backups.store import BackupStore, StoreError
+from runtime.volumes.results import ArchiveRefused, BackupStoreFailed
+from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
+
+Secret = bytes | sealing.Key | None
+"""A passphrase or a key derived from one; None for unencrypted backups."""
+
+
+class WritingKeys:
+    """Provides the encryption keys for new backups.
+
+    Each passphrase keeps one random salt while the daemon runs, so its key is derived only once. Namespaces never share
+    salts: otherwise a fast backup would reveal to a user that someone else has the same passphrase.
+    """
+
+    def __init__(self) -> None:
+        self._salts: dict[tuple[str, bytes], bytes] = {}
+
+    async def find(self, namespace: str, passphrase: bytes | None) -> sealing.Key | None:
+        """Return the key for a namespace's passphrase, or None if there is no passphrase. Raises StoreError."""
+        if passphrase is None:
+            return None
+        salt = self._salts.setdefault((namespace, passphrase), secrets.token_bytes(sealing.SALT_BYTES))
+        return await trio.to_thread.run_sync(sealing.derive_key, passphrase, salt)
+
+
+async def write_stored(store: BackupStore, name: str, pieces: AsyncIterator[bytes], key: sealing.Key | None) -> int:
+    """Store the chunks from `pieces`, encrypted if `key` is given, and return the stored size in bytes.
+
+    Raises StoreError, or any error from the iterator.
+    """
+    if key is not None:
+        pieces = _EncryptedChunks(pieces, sealing.Sealer(key))
+    return await store.write(name, pieces)
+
+
+@asynccontextmanager
+async def read_stored(store: BackupStore, name: str, secret: Secret) -> AsyncIterator[AsyncIterator[bytes]]:
+    """Stream a stored backup, decrypting it if `secret` is given.
+
+    Opening the object raises StoreError. Later failures raise BackupStoreFailed or ArchiveRefused.
+    """
+    async with store.read(name) as stored:
+        if secret is None:
+            yield _StoredChunks(stored)
+        else:
+            async with _decrypt(_StoredChunks(stored), secret) as plain:
+                yield plain
+
+
+async def read_key(store: BackupStore, name: str, passphrase: bytes) -> sealing.Key:
+    """Derive the key of an encrypted backup, which also decrypts all objects with the same salt.
+
+    Raises the same errors as `read_stored`.
+    """
+
+    def find(source: IO[bytes]) -> sealing.Key:
+        if sealing.read_exactly(source, len(sealing.MAGIC)) != sealing.MAGIC:
+            raise ArchiveRefused("not an encrypted archive")
+        try:
+            return sealing.find_key(source, passphrase)
+        except sealing.SealBroken as error:
+            raise ArchiveRefused(str(error)) from error
+
+    async with read_stored(store, name, None) as pieces:
+        return await trio.to_thread.run_sync(find, cast(IO[bytes], ThreadReader(pieces)))
+
+
+class _StoredChunks(AsyncIterator[bytes]):
+    """Iterates over a stored backup's chunks, translating StoreError into BackupStoreFailed."""
+
+    def __init__(self, pieces: AsyncIterator[bytes]) -> None:
+        self._pieces = pieces
+
+    async def __anext__(self) -> bytes:
+        try:
+            return await anext(self._pieces)
+        except StoreError as error:
+            raise BackupStoreFailed(str(error)) from error
+
+
+class _EncryptedChunks(AsyncIterator[bytes]):
+    """Iterates over an archive's chunks, encrypting them."""
+
+    def __init__(self, pieces: AsyncIterator[bytes], sealer: sealing.Sealer) -> None:
+        self._pieces = pieces
+        self._sealer: sealing.Sealer | None = sealer
+
+    async def __anext__(self) -> bytes:
+        if self._sealer is None:
+            raise StopAsyncIteration
+        try:
+            piece = await self._pieces.__anext__()
+        except StopAsyncIteration:
+            sealer, self._sealer = self._sealer, None
+            return sealer.finish()
+        return await trio.to_thread.run_sync(self._sealer.seal, piece)
+
+
+@asynccontextmanager
+async def _decrypt(
+    pieces: AsyncIterator[bytes], passphrase: bytes | sealing.Key
+) -> AsyncIterator[AsyncIterator[bytes]]:
+    """Decrypt the chunks of an encrypted archive. Raises ArchiveRefused."""
+    source = cast(IO[bytes], ThreadReader(pieces))
+
+    def check_magic() -> None:
+        if source.read(len(sealing.MAGIC)) != sealing.MAGIC:
+            raise ArchiveRefused("not an encrypted archive")
+
+    await trio.to_thread.run_sync(check_magic)
+    plain = sealing.decrypt_chunks(source, passphrase)
+
+    async def each() -> AsyncGenerator[bytes, None]:
+        try:
+            async with aclosing(iterate_in_thread(plain)) as opened:
+                async for piece in opened:
+                    yield piece
+        except sealing.SealBroken as error:
+            raise ArchiveRefused(str(error)) from error
+        except sealing.KeyUnavailable as error:
+            raise BackupStoreFailed(str(error)) from error
+
+    async with aclosing(each()) as opened:
+        yield opened

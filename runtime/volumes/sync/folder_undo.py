@@ -1,0 +1,217 @@
+"""Records the changes that a folder sync makes to a volume, and rolls them back.
+
+The record is a "partial copy": a directory with the Changes in `changes.json`, and the replaced and removed files under
+`files`. A rollback is a sync from that copy, so it can itself be recorded and rolled back.
+
+The functions block, and raise OSError.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus import durable
+from runtime.volumes.pool import btrfs
+from runtime.volumes.results import VolumeError
+from runtime.volumes.sync.folder_plan import Entry, StorePlan, SyncPlan, list_parents
+from runtime.volumes.sync.folder_store_plan import list_members, walk
+from runtime.volumes.sync.folder_stores import Store, StoreFinder
+from runtime.volumes.sync.folder_sync import VolumeFiles, apply_plan, load_base, save_base
+
+FILES = "files"
+_CHANGES = "changes.json"
+
+
+class Changes(Struct, frozen=True, kw_only=True):
+    """The previous state of everything that a sync changed in a volume.
+
+    Attributes:
+        replaced: the entries that the sync replaced or removed. The `content` of a file is its path.
+        parents: the parent directories of those entries.
+        added: the paths that did not exist before.
+        modes: the entries whose only change was their permissions.
+        stores: the stores (databases) that the sync changed or added. `replaced` includes all of their files.
+        base: the previous values of the changed entries in the sync record; None where there was no entry.
+    """
+
+    replaced: dict[str, Entry]
+    parents: dict[str, Entry]
+    added: list[str]
+    modes: dict[str, Entry]
+    stores: list[Store]
+    base: dict[str, Entry | None]
+
+
+class _Journal(Struct, frozen=True):
+    """The crash recovery journal of a sync. `files` is the directory with the files of `changes.replaced`."""
+
+    changes: Changes
+    files: str
+
+
+def describe_changes(plan: SyncPlan, entries: Mapping[str, Entry], volume: VolumeFiles) -> Changes:
+    """Return what `apply_plan` is about to change."""
+    paths = {*plan.copied, *plan.removed}
+    for path in plan.copied:
+        paths.update(() if entries[path].kind == "directory" else walk(volume.list_names, path))
+    for store in plan.stores.changed:
+        paths |= list_members(store, volume.list_names)
+    if any("\ud800" <= letter <= "\udfff" for path in paths for letter in path):
+        raise VolumeError("a file that would be replaced has a name that is not UTF-8, so it cannot be kept")
+    found = {path: volume.peek(path) for path in sorted(paths)}
+    replaced = {
+        path: replace(entry, content=path) if entry.kind == "file" else entry
+        for path, entry in found.items()
+        if entry is not None and entry.kind != "other"
+    }
+    parents = sorted({parent for path in replaced for parent in list_parents(path)})
+    base = load_base(volume.directory) or {}
+    return Changes(
+        replaced=replaced,
+        parents={path: entry for path in parents if (entry := volume.peek(path)) is not None},
+        added=[path for path in plan.copied if path not in replaced],
+        modes={path: entry for path in plan.modes if (entry := volume.peek(path)) is not None},
+        stores=plan.stores.changed,
+        base={path: base.get(path) for path in sorted({*base, *plan.base}) if base.get(path) != plan.base.get(path)},
+    )
+
+
+def write_partial_copy(changes: Changes, volume: VolumeFiles, target: Path) -> None:
+    """Durably save `changes` and the files that they replace in the empty directory `target`.
+
+    Raises VolumeError if a container has removed a file in the meantime.
+    """
+    (target / FILES).mkdir(mode=0o700)
+    for path, entry in changes.replaced.items():
+        if entry.kind == "file":
+            (target / FILES / path).parent.mkdir(parents=True, exist_ok=True)
+            with volume.open(path) as source, (target / FILES / path).open("xb") as copy:
+                shutil.copyfileobj(source, copy)
+    (target / _CHANGES).write_bytes(msgspec.json.encode(changes))
+    btrfs.sync(target)
+
+
+def read_changes(partial_copy: Path) -> Changes:
+    """Load the changes recorded in a partial copy. Raises VolumeError if the copy is damaged."""
+    try:
+        changes = msgspec.json.decode((partial_copy / _CHANGES).read_bytes(), type=Changes)
+    except (FileNotFoundError, msgspec.DecodeError) as error:
+        raise VolumeError(f"the kept copy has no valid {_CHANGES}: {error}") from error
+    for path, entry in changes.replaced.items():
+        if entry.kind == "file" and not (partial_copy / FILES / path).is_file():
+            raise VolumeError(f"the kept copy lacks {path!r}")
+    return changes
+
+
+def plan_revert(changes: Changes, volume: VolumeFiles) -> tuple[SyncPlan, dict[str, Entry]]:
+    """Return the plan that rolls back `changes`, and its entries. All containers must be stopped."""
+    entries = {**changes.modes, **changes.replaced}
+    copied = {path for path, entry in changes.replaced.items() if entry.kind != "directory"}
+    for path, entry in {**changes.parents, **changes.replaced}.items():
+        if entry.kind == "directory" and not _has_kind(volume, path, "directory"):
+            entries[path] = entry
+            copied.add(path)
+    # Containers may have created a WAL since the sync, which would not match the database's restored main file.
+    finder = StoreFinder(volume.list_names, volume.read_head, lambda path: False)
+    found = ((path, finder.find_by_main_file(path)) for path in (*changes.replaced, *changes.added))
+    stores = list(dict.fromkeys([*changes.stores, *(store for path, store in found if store and store.path == path)]))
+    later = {path for store in stores for path in list_members(store, volume.list_names)}
+    base = {**(load_base(volume.directory) or {}), **changes.base}
+    plan = SyncPlan(
+        copied=sorted(copied),
+        removed=sorted(path for path in {*changes.added, *later} - changes.replaced.keys() if volume.peek(path)),
+        conflicts=[],
+        left=[],
+        modes=[path for path, entry in changes.modes.items() if _has_kind(volume, path, entry.kind)],
+        base={path: entry for path, entry in base.items() if entry is not None},
+        stores=StorePlan(changed=stores),
+    )
+    for path in copied:
+        volume.peek(path)
+    return plan, entries
+
+
+def _has_kind(volume: VolumeFiles, path: str, kind: str) -> bool:
+    return (found := volume.peek(path)) is not None and found.kind == kind
+
+
+def apply_revert(plan: SyncPlan, entries: Mapping[str, Entry], volume: VolumeFiles, files: Path) -> None:
+    """Apply the result of `plan_revert`. The directory `files` holds the replaced files at their original paths."""
+    apply_plan(plan, entries, volume, files, is_exact=True)
+    save_base(volume.directory, plan.base)
+
+
+@contextmanager
+def all_or_nothing(directory: Path, changes: Changes, files: Path) -> Iterator[None]:
+    """Roll back `changes` if the block fails. No writer may run during the block.
+
+    After a crash, `roll_back_unfinished` performs the rollback.
+    """
+    journal = _locate_journal(directory)
+    with _locked(directory):
+        durable.write(journal, msgspec.msgpack.encode(_Journal(changes, str(files))))
+        try:
+            yield
+        except BaseException:
+            _roll_back(directory)
+            raise
+        _drop_journal(directory)
+
+
+def is_unfinished(directory: Path) -> bool:
+    """Return whether `directory` may hold a partly applied sync that replaces a store.
+
+    Fast enough to call from the event loop.
+    """
+    return os.path.exists(_locate_journal(directory))
+
+
+def roll_back_unfinished(directory: Path) -> None:
+    """Roll back an interrupted sync, or wait for it to finish if it is still in progress.
+
+    Call this before a container mounts `directory`.
+    """
+    if is_unfinished(directory):
+        with _locked(directory):
+            if is_unfinished(directory):
+                _roll_back(directory)
+
+
+def _roll_back(directory: Path) -> None:
+    journal, volume = (
+        msgspec.msgpack.decode(_locate_journal(directory).read_bytes(), type=_Journal),
+        VolumeFiles(directory),
+    )
+    apply_revert(*plan_revert(journal.changes, volume), volume, Path(journal.files))
+    _drop_journal(directory)
+
+
+def _drop_journal(directory: Path) -> None:
+    # Removals were not flushed individually, so flush them now.
+    btrfs.sync(directory)
+    _locate_journal(directory).unlink()
+    durable.sync_directory(directory.parent)
+
+
+def _locate_journal(directory: Path) -> Path:
+    return directory.parent / f".hivemind-unfinished-{directory.name}"
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    """Hold an exclusive lock on the directory's parent, since containers may lock the directory itself."""
+    descriptor = os.open(directory.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)

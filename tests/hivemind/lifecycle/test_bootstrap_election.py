@@ -1,0 +1,114 @@
+"""Machines with the same settings found exactly one cluster, whatever the order of their starts and crashes."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hivemind.lifecycle.bootstrap_election import (
+    Bootstrap,
+    HasNoCluster,
+    IsMember,
+    Join,
+    NoResponse,
+    Refuse,
+    SettingsMismatch,
+    Wait,
+    decide,
+)
+from hivemind.peer.token import JoinToken
+
+A, B, C = (("a", 1), ("b", 1), ("c", 1))
+SEEDS = (C, A, B)
+HERE, AWAY = HasNoCluster(), NoResponse("connection refused")
+TOKEN = JoinToken("f" * 52, "0" * 64)
+
+
+@pytest.mark.parametrize(
+    ("own", "answers", "expected"),
+    [
+        (A, {B: HERE, C: HERE}, Bootstrap()),
+        (A, {B: HERE, C: AWAY}, Bootstrap()),
+        (A, {B: HERE, C: SettingsMismatch("cluster_secret")}, Bootstrap()),
+        (B, {A: AWAY, C: IsMember(TOKEN)}, Join(TOKEN, (C,))),
+        (A, {B: HERE, C: IsMember(TOKEN)}, Join(TOKEN, (C,))),
+        (None, {A: HERE, B: IsMember(TOKEN), C: IsMember(TOKEN)}, Join(TOKEN, (B, C))),
+    ],
+)
+def test_the_first_founds_with_a_majority_and_all_join_a_member(own, answers, expected) -> None:
+    assert decide(SEEDS, own, answers) == expected
+
+
+@pytest.mark.parametrize(
+    ("own", "answers", "words"),
+    [
+        (A, {B: AWAY, C: AWAY}, ["1 of 3", "needs 2", "b:1", "c:1", "connection refused"]),
+        (B, {A: AWAY, C: HERE}, ["a:1 bootstraps", "connection refused"]),
+        (B, {A: SettingsMismatch("cluster_secret"), C: HERE}, ["a:1 bootstraps", "a:1 has another cluster_secret"]),
+        (None, {A: HERE, B: HERE, C: HERE}, ["this machine is not listed in join"]),
+    ],
+)
+def test_the_reason_for_waiting_names_the_machines(own, answers, words) -> None:
+    decision = decide(SEEDS, own, answers)
+    assert isinstance(decision, Wait)
+    assert all(word in decision.reason for word in words), decision.reason
+
+
+@pytest.mark.parametrize("setting", ["cluster_secret", "join"])
+def test_a_machine_gives_up_when_most_others_have_other_settings(setting) -> None:
+    decision = decide(SEEDS, B, {A: SettingsMismatch(setting), C: SettingsMismatch(setting)})
+    assert isinstance(decision, Refuse)
+    assert f"a:1 has another {setting}; c:1 has another {setting}" in decision.reason
+
+
+def test_one_machine_alone_founds() -> None:
+    assert decide([A], A, {}) == Bootstrap()
+
+
+_EVENTS = st.lists(st.tuples(st.sampled_from(["start", "stop", "ask", "found, and crash first"]), st.integers(0, 4)))
+
+
+@pytest.mark.slow
+@given(machines=st.integers(1, 5), events=_EVENTS, lost=st.randoms(use_true_random=False))
+def test_there_is_never_a_second_cluster_and_finally_one(machines, events, lost) -> None:
+    seeds = [(f"m{number}", 1) for number in range(machines)]
+    up: set[int] = set()
+    cluster: dict[int, JoinToken] = {}
+    founded: list[JoinToken] = []
+
+    def ask(own: int, *, losses: bool, crash: bool = False) -> None:
+        answers = {}
+        for number, seed in enumerate(seeds):
+            if number != own:
+                here = number in up and not (losses and lost.random() < 0.3)
+                answers[seed] = (IsMember(cluster[number]) if number in cluster else HERE) if here else AWAY
+        decision = decide(seeds, seeds[own], answers)
+        if crash:
+            # Before its identity is on disk, a founder has changed nothing.
+            up.discard(own)
+        elif isinstance(decision, Bootstrap):
+            cluster[own] = JoinToken(f"{len(founded)}", "")
+            founded.append(cluster[own])
+        elif isinstance(decision, Join):
+            cluster[own] = decision.token
+        else:
+            assert isinstance(decision, Wait)
+
+    for event, number in events:
+        own = number % machines
+        if event == "start":
+            up.add(own)
+        elif event == "stop":
+            up.discard(own)
+        elif own in up and own not in cluster:
+            ask(own, losses=True, crash=event != "ask")
+    assert len(founded) <= 1
+    up.update(range(machines))
+    for _ in range(2):
+        for own in range(machines):
+            if own not in cluster:
+                ask(own, losses=False)
+    assert len(founded) == 1
+    assert set(cluster.values()) == set(founded)
+    assert len(cluster) == machines

@@ -1,0 +1,63 @@
+"""Apps with `restart` in `depends_on` restart after updates and restarts of the other app, and only then."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.model.dependency import Dependency
+from consensus.model.deployment import Change
+from consensus.model.task import TaskState
+from hivemind.orchestrator.apps import replicas, rolling, rollout
+from hivemind.orchestrator.apps.restart_dependents import DependentRestarts
+from tests.consensus.making import Feed, spec
+from tests.hivemind.orchestrator.apps.test_new_versions import founded
+from tests.hivemind.orchestrator.test_reconcilers import serve_all
+
+
+def restarted(feed: Feed) -> list[str]:
+    """Lets the leader do all that it finds, and returns the apps that it restarted, in this order."""
+    followers, names = DependentRestarts(), []
+    for _ in range(40):
+        restarts = followers.plan(feed.state, feed.state.apps)
+        names += [command.name for command in restarts]
+        found = [*restarts, *rollout.plan(feed.state, 1060.0 + feed.fsm.index)]
+        if not found:
+            found = [*replicas.plan(feed.state, feed.state.apps), *rolling.plan(feed.state, feed.state.apps)]
+        if not found:
+            return names
+        feed.accepted(*found)
+        serve_all(feed)
+    raise AssertionError("the leader does not come to rest")
+
+
+def test_an_app_restarts_after_the_one_that_it_follows() -> None:
+    feed = founded()
+    feed.accepted(c.DeployApp(spec("db", 2)))
+    feed.accepted(c.DeployApp(spec("web", 2, depends_on=[Dependency(app="db", restart=True)])))
+    feed.accepted(c.DeployApp(spec("other", 1, depends_on=[Dependency(app="db")])))
+    serve_all(feed)
+    assert restarted(feed) == []
+
+    feed.accepted(c.RestartApp(name="db"))
+    assert DependentRestarts().plan(feed.state, feed.state.apps) == [], "first db itself"
+    assert restarted(feed) == ["web"]
+
+    feed.accepted(c.CreateDeployment(app="db", change=Change(image="new"), execute=True))
+    assert restarted(feed) == ["web"]
+
+    (first, _) = feed.tasks("db")
+    feed.report(replace(first.status, state=TaskState.FAILED, final=True), first.id)
+    assert restarted(feed) == [], "a crash"
+    feed.accepted(c.ScaleApp(name="db", replicas=3))
+    assert restarted(feed) == []
+
+
+def test_both_are_updated_at_once() -> None:
+    feed = founded()
+    feed.accepted(c.DeployApp(spec("db", 1)))
+    feed.accepted(c.DeployApp(spec("web", 1, depends_on=[Dependency(app="db", restart=True)])))
+    serve_all(feed)
+    for name in ("db", "web"):
+        feed.accepted(c.CreateDeployment(app=name, change=Change(image="new"), execute=True))
+    assert restarted(feed) == ["web"]

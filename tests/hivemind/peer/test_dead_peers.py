@@ -1,0 +1,39 @@
+"""Which connections count as lost: a reader that pauses answers, a machine without power does not."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from hivemind.peer import dead_peers
+from hivemind.peer.dead_peers import DeadPeerDetector
+
+
+async def _fill(stream: trio.SocketStream) -> None:
+    """Send until the connection breaks."""
+    while True:
+        await stream.send_all(bytes(1 << 20))
+
+
+@pytest.mark.slow
+async def test_a_stream_to_a_lost_machine_ends_and_one_to_a_slow_reader_goes_on(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    address = listener.socket.getsockname()
+    paused, lost = [await trio.open_tcp_stream(*address) for _ in range(2)]
+    others = [await listener.accept() for _ in range(2)]
+    real = dead_peers.count_unacknowledged
+    monkeypatch.setattr(dead_peers, "count_unacknowledged", lambda stream: 7 if stream is lost else real(stream))
+    machines = DeadPeerDetector(look_s=0.01)
+    async with trio.open_nursery() as nursery:
+        with machines.watched(paused), machines.watched(lost):
+            nursery.start_soon(machines.run)
+            with trio.fail_after(20), pytest.raises(trio.BrokenResourceError):
+                await _fill(lost)
+            with trio.move_on_after(0.5):
+                await _fill(paused)
+            assert real(paused) == 0
+        nursery.cancel_scope.cancel()
+    for stream in (paused, lost, *others, listener):
+        await trio.aclose_forcefully(stream)

@@ -1,0 +1,191 @@
+"""The health of a container that has several checks, as Kubernetes combines liveness, readiness and startup probes."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from consensus.model.task import Health, TaskStatus
+from runtime.health.aggregation import (
+    HISTORY_LENGTH,
+    READY_WITHIN_S,
+    CheckName,
+    HealthAggregator,
+    Verdict,
+    adopt_verdict,
+    await_first_pass,
+    blame_check,
+    first_verdict,
+)
+from runtime.health.plan import Action, Checks, CommandTarget, ProbePlan, Rules
+from runtime.health.tracker import START_INTERVAL_S
+
+TARGET = CommandTarget("c1", ("true",))
+PLAN = ProbePlan(TARGET, Rules(interval_s=10.0, timeout_s=1.0, unhealthy_threshold=3))
+ACTION = Action(TARGET, 5.0)
+
+
+def _checkup(since: Verdict | None = None, **checks: Any) -> HealthAggregator:
+    plans = Checks(**checks)
+    return HealthAggregator(plans, since=since or first_verdict(plans), now_s=0.0)
+
+
+def _give(checkup: HealthAggregator, name: CheckName, *problems: str) -> list[Verdict]:
+    return [checkup.record(name, problem, float(n)) for n, problem in enumerate(problems)]
+
+
+def _health(verdicts: list[Verdict]) -> list[Health]:
+    return [verdict.health for verdict in verdicts]
+
+
+def test_one_check_decides_about_requests_and_restarts() -> None:
+    checkup = _checkup(health=PLAN)
+    verdicts = _give(checkup, "health_check", "", "a", "b", "c", "d", "")
+    assert _health(verdicts) == [
+        *(Health.HEALTHY, Health.DEGRADED, Health.DEGRADED, Health.UNHEALTHY, Health.UNHEALTHY, Health.HEALTHY)
+    ]
+    # The verdict changes only with the health, since each change is a log entry.
+    assert [verdict.message for verdict in verdicts] == ["", "a", "a", "c", "c", ""]
+
+
+@pytest.mark.parametrize("separator", ["\n", "\r", "\r\n", "\n\n  "])
+def test_a_verdict_has_the_last_line_of_the_output_and_the_history_has_all(separator: str) -> None:
+    checkup = _checkup(health=PLAN)
+    problem = separator.join(["exit code 7: % Total", "0 --:--:--", "curl: (7) Failed to connect"])
+    assert _give(checkup, "health_check", "", problem)[1].message == "exit code 7: curl: (7) Failed to connect"
+    assert checkup.report().history[0].message == problem
+
+
+def test_the_newest_results_are_kept() -> None:
+    checkup = _checkup(health=PLAN)
+    assert checkup.report().last_check_s is None
+    for n in range(HISTORY_LENGTH + 10):
+        checkup.record("health_check", "no", 100.0 + n)
+    report = checkup.report()
+    assert len(report.history) == HISTORY_LENGTH
+    assert report.history[0].timestamp_s == report.last_check_s == 100.0 + HISTORY_LENGTH + 9
+    assert report.consecutive_failures == HISTORY_LENGTH + 10
+
+
+def test_a_readiness_check_only_keeps_requests_away() -> None:
+    checkup = _checkup(health=PLAN, readiness=PLAN)
+    assert checkup.due == ("health_check", "readiness_check")
+    assert _health(_give(checkup, "health_check", "")) == [Health.STARTING]
+    assert set(_health(_give(checkup, "readiness_check", *["no"] * 100))) == {Health.STARTING}
+    assert _health(_give(checkup, "readiness_check", "", "x", "x", "x")) == [
+        *(Health.HEALTHY, Health.DEGRADED, Health.DEGRADED, Health.UNREADY)
+    ]
+    assert checkup.verdict.message == "readiness_check: x"
+    assert _health(_give(checkup, "health_check", "y", "y")) == [Health.UNREADY] * 2
+    assert _give(checkup, "health_check", "y") == [blame_check(Health.UNHEALTHY, "health_check", "health_check: y")]
+    assert _give(checkup, "health_check", "") == [blame_check(Health.UNREADY, "readiness_check", "readiness_check: x")]
+    assert _give(checkup, "readiness_check", "") == [Verdict(Health.HEALTHY)]
+    assert _give(checkup, "health_check", "z") == [blame_check(Health.DEGRADED, "health_check", "health_check: z")]
+
+
+def test_a_container_that_does_not_get_ready_reports_few_of_its_failures() -> None:
+    """All are in the history, but each change of the verdict is an entry in the log of the whole cluster."""
+    checkup = _checkup(readiness=PLAN)
+    verdicts = _give(checkup, "readiness_check", *map(str, range(1, 501)))
+    changes = [new.message for old, new in pairwise(verdicts) if new != old]
+    assert changes == [f"readiness_check: {2**n}" for n in range(1, 9)]
+    assert checkup.report().history[0].message == "readiness_check: 500"
+    assert checkup.report().consecutive_failures == 500
+    late = [checkup.record("readiness_check", "late", READY_WITHIN_S + n) for n in range(4)]
+    assert _health(late) == [Health.STARTING, Health.STARTING, Health.UNREADY, Health.UNREADY]
+
+
+def test_other_checks_wait_for_the_startup_check() -> None:
+    checkup = _checkup(startup=PLAN, health=PLAN, readiness=PLAN)
+    assert checkup.due == ("startup_check",)
+    assert checkup.pause_s("startup_check", 0.0) > 0
+    assert _health(_give(checkup, "startup_check", "no", "no", "")) == [Health.STARTING] * 3
+    assert checkup.due == ("health_check", "readiness_check")
+    assert checkup.pause_s("readiness_check", 3.0) == 0
+    assert _health(_give(checkup, "readiness_check", "")) == [Health.HEALTHY]
+
+
+def test_too_many_failures_of_the_startup_check_are_unhealthy() -> None:
+    """Three failures at intervals of 10 s take 20 s. Probes are more frequent, but the container has this time."""
+    checkup = _checkup(startup=PLAN)
+    assert checkup.record("startup_check", "a", 1.0) == Verdict(Health.STARTING)
+    pauses = []
+    for at_s in (1.0, 3.0, 7.0, 12.0, 17.0):
+        pauses.append(checkup.pause_s("startup_check", at_s))
+        assert checkup.record("startup_check", "b", at_s).health is Health.STARTING
+    assert pauses == [1.0, 2.0, 4.0, START_INTERVAL_S, START_INTERVAL_S]
+    assert checkup.record("startup_check", "c", 21.0) == blame_check(
+        Health.UNHEALTHY, "startup_check", "startup_check: c"
+    )
+    slow = _checkup(startup=PLAN)
+    assert _health([slow.record("startup_check", "timeout", at_s) for at_s in (25.0, 50.0, 75.0)]) == [
+        *(Health.STARTING, Health.STARTING, Health.UNHEALTHY)
+    ]
+    checkup = _checkup(startup=PLAN)
+    assert _give(checkup, "startup_check", "") == [Verdict(Health.HEALTHY)]
+    assert checkup.due == ()
+
+
+def test_nothing_is_checked_before_post_start_has_succeeded() -> None:
+    checkup = _checkup(post_start=ACTION, health=PLAN)
+    assert checkup.verdict == blame_check(Health.STARTING, "post_start", "post_start is running")
+    assert (checkup.awaits_post_start, checkup.due) == (True, ())
+    assert checkup.record_post_start("", 1.0) == Verdict(Health.STARTING)
+    assert (checkup.awaits_post_start, checkup.due) == (False, ("health_check",))
+    assert _checkup(post_start=ACTION).record_post_start("", 1.0) == Verdict(Health.HEALTHY)
+    failed = _checkup(post_start=ACTION).record_post_start("exit code 3", 1.0)
+    assert failed == blame_check(Health.UNHEALTHY, "post_start", "post_start: exit code 3")
+    assert failed.awaits_post_start
+
+
+@pytest.mark.parametrize(
+    ("health", "message", "post_start", "due"),
+    [
+        (Health.STARTING, "post_start is running", True, ()),
+        (Health.STARTING, "", False, ("startup_check",)),
+        (Health.STARTING, "startup_check: no", False, ("startup_check",)),
+        (Health.UNHEALTHY, "startup_check: no", False, ("startup_check",)),
+        (Health.STARTING, "readiness_check: no", False, ("health_check", "readiness_check")),
+        (Health.UNREADY, "readiness_check: no", False, ("health_check", "readiness_check")),
+        (Health.HEALTHY, "the container engine does not respond", False, ("health_check", "readiness_check")),
+    ],
+)
+def test_a_restarted_daemon_continues_with_the_check_that_was_due(
+    health: Health, message: str, post_start: bool, due: tuple[str, ...]
+) -> None:
+    since = adopt_verdict(TaskStatus(health=health, message=message))
+    checkup = _checkup(since, post_start=ACTION, startup=PLAN, health=PLAN, readiness=PLAN)
+    assert checkup.verdict.health is health
+    assert (checkup.awaits_post_start, checkup.due) == (post_start, due)
+
+
+def test_a_restarted_daemon_keeps_the_health_until_a_check_changes_it() -> None:
+    checkup = _checkup(
+        adopt_verdict(TaskStatus(health=Health.UNREADY, message="readiness_check: no")), health=PLAN, readiness=PLAN
+    )
+    assert _give(checkup, "health_check", "") == [blame_check(Health.UNREADY, "readiness_check", "readiness_check: no")]
+    assert _give(checkup, "readiness_check", "no", "") == [
+        blame_check(Health.UNREADY, "readiness_check", "readiness_check: no"),
+        Verdict(Health.HEALTHY),
+    ]
+    # Whether an unhealthy container is ready must be found out first.
+    checkup = _checkup(
+        adopt_verdict(TaskStatus(health=Health.UNHEALTHY, message="health_check: no")), health=PLAN, readiness=PLAN
+    )
+    assert _health(_give(checkup, "health_check", "")) == [Health.STARTING]
+
+
+def test_a_recovery_of_any_length_is_never_unhealthy() -> None:
+    plan = await_first_pass(PLAN)
+    checkup = _checkup(health=plan)
+    seen = {at_s: checkup.record("health_check", "recovering", at_s).health for at_s in range(0, 7200, 10)}
+    assert {health for at_s, health in seen.items() if at_s < READY_WITHIN_S} == {Health.STARTING}
+    assert set(seen.values()) == {Health.STARTING, Health.UNREADY}
+    assert checkup.verdict.message == "its health check has not passed yet: recovering"
+
+    # A new daemon takes the container over.
+    checkup = _checkup(checkup.verdict, health=plan)
+    assert Health.UNHEALTHY not in {checkup.record("health_check", "no", at_s).health for at_s in range(0, 7200, 10)}
+    assert _health(_give(checkup, "health_check", "", "a", "b", "c"))[::3] == [Health.HEALTHY, Health.UNHEALTHY]

@@ -1,0 +1,65 @@
+"""A scan of a container's layer is bounded, runs only on request, and delays no caller."""
+
+from __future__ import annotations
+
+import json
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from runtime.container_access import EngineTrouble, LayerRequest
+from runtime.engine.docker import changes
+from runtime.engine.errors import EngineUnavailable
+from runtime.volumes.layers.layer_scans import LayerScanner
+
+
+class SlowEngine:
+    def __init__(self):
+        self.scans, self.is_down = 0, False
+
+    async def list_changes(self, engine_id):
+        self.scans += 1
+        await trio.sleep(5)
+        if self.is_down:
+            raise EngineUnavailable("connection refused")
+        return {}
+
+
+async def test_a_slow_scan_serves_later_callers_and_is_not_repeated_at_once(nursery, autojump_clock):
+    engine, request = SlowEngine(), LayerRequest(task_id="web.1.a", wait_s=1.0)
+    scanner = LayerScanner(engine, lambda task_id: SimpleNamespace(engine_id="c1"))
+    nursery.start_soon(scanner.run)
+    await trio.sleep(1000)
+    assert engine.scans == 0
+    for _ in range(2):
+        with trio.fail_after(1.1), pytest.raises(EngineTrouble, match="not finished"):
+            await scanner.find(request)
+    await trio.sleep(60)
+    assert (await scanner.find(request), engine.scans) == ([], 1)
+
+    engine.is_down = True
+    assert await scanner.find(LayerRequest(task_id="web.1.a", wait_s=10.0, is_fresh=True)) == []
+    assert engine.scans == 2
+
+
+async def test_a_long_list_of_changes_is_cut_between_two_entries(monkeypatch):
+    entries = [{"Path": f'/app/,{{"{number}', "Kind": number % 3} for number in range(20)]
+    body = json.dumps(entries, separators=(",", ":")).encode()
+
+    async def list_chunks():
+        for start in range(len(body)):
+            yield SimpleNamespace(data=body[start : start + 1])
+
+    @asynccontextmanager
+    async def open_changes():
+        chunks = list_chunks()
+        yield chunks
+        await chunks.aclose()
+
+    for limit in range(100, 140):
+        monkeypatch.setattr(changes, "MAX_BYTES", limit)
+        found = await changes.read_changes(SimpleNamespace(changes=open_changes))
+        assert list(found.items())[:2] == [('/app/,{"0', False), ('/app/,{"1', True)]
+        assert len(found) < 5

@@ -1,0 +1,11 @@
+"""Which of the paths that apps mount exist on a node."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from runtime.volumes.mounting.host_paths import _existing
+
+
+def test_a_stored_path_with_nul_is_missing_and_hides_no_other(tmp_path: Path) -> None:
+    assert _existing([f"{tmp_path}\0", str(tmp_path)]) == {f"{tmp_path}\0": False, str(tmp_path): True}
