@@ -155,7 +155,8 @@ def provide_databases(state: State, stack: str, wanted: DesiredObjects) -> Desir
             if has_volume:
                 raise Conflict(
                     f"database {name}: volume {volume} exists, but the secret with its password was deleted. Create it"
-                    f" again with `hivemind secret create {format_for_command(password, stack)}`, or choose another name"
+                    f" again with `hivemind secret create {format_for_command(password, stack)}`, or"
+                    " choose another name"
                 )
             contents[password] = ComposeContent(content=secrets.token_hex(_PASSWORD_BYTES), labels={STACK_LABEL: stack})
     return replace(wanted, apps=apps, volumes=volumes, secrets=contents, volume_policies=policies)

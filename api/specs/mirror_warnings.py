@@ -69,7 +69,8 @@ def warn_of_size(state: State, name: str) -> list[str]:
         return []
     return [
         "size: outside the storage pool, the limit is enforced only on a file system with project quotas;"
-        f" `hivemind volume update {format_for_command(name, volume.namespace)} --pooled` moves the volume into the pool"
+        f" `hivemind volume update {format_for_command(name, volume.namespace)} --pooled` moves the"
+        " volume into the pool"
     ]
 
 

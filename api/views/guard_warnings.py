@@ -27,7 +27,8 @@ def warn_of_placement(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[s
         elif len(bare) == len(nodes):
             yield (
                 f"{short(spec.name)} will not start: {guard} needs the overlay, which no node has. To run it unguarded,"
-                f" an admin adds {spec.namespace} to the label {UNGUARDED_LABEL} of {format_node_ids(n.id for n in bare)}"
+                f" an admin adds {spec.namespace} to the label {UNGUARDED_LABEL} of"
+                f" {format_node_ids(n.id for n in bare)}"
             )
 
 

@@ -39,7 +39,8 @@ def create(draft: Draft, command: CreateBackupSchedule) -> AnyOutcome:
     spec = command.spec
     if spec.name in draft.state.backup_schedules:
         return conflict(
-            f"backup schedule {spec.name!r} already exists; PUT /backup-schedules/{format_for_url(spec.name)} changes it"
+            f"backup schedule {spec.name!r} already exists; PUT"
+            f" /backup-schedules/{format_for_url(spec.name)} changes it"
         )
     refusal = _check_volume(draft.state, spec)
     if refusal is not None:

@@ -18,7 +18,8 @@ def create(draft: Draft, command: CreateConfigFile) -> AnyOutcome:
     row = command.row
     if row.name in draft.state.config_files:
         return conflict(
-            f"config file {row.name!r} already exists; PUT /config-files/{format_for_url(row.name)} gives it new contents"
+            f"config file {row.name!r} already exists; PUT /config-files/{format_for_url(row.name)} gives"
+            " it new contents"
         )
     row = replace(row, versions=[], created_at_s=draft.time_s)
     row = versions.with_version(

@@ -89,7 +89,10 @@ def obstacle(state: State, namespace: str) -> str:
     if not any(node.status is NodeStatus.READY for node in docker):
         return "no node with a Docker engine is ready"
     if not any(node.schedulable for node in docker):
-        return f"no node with a Docker engine takes new containers: {'; '.join(sorted(map(_explain_unschedulable, docker)))}"
+        return (
+            "no node with a Docker engine takes new containers:"
+            f" {'; '.join(sorted(map(_explain_unschedulable, docker)))}"
+        )
     return ""
 
 

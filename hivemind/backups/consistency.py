@@ -104,7 +104,8 @@ class StackCapture:
             return ""
         return (
             f"the dump of volume {entry.name} lacks manually created accounts and grants, and databases that its user"
-            f" cannot read. To back up all of it, run `hivemind volume update {format_for_command(entry.name, self._stack)}"
+            " cannot read. To back up all of it, run"
+            f" `hivemind volume update {format_for_command(entry.name, self._stack)}"
             " --pooled`"
         )
 

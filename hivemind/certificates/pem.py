@@ -160,7 +160,10 @@ def _order_chain(leaf: x509.Certificate, certificates: Sequence[x509.Certificate
         issuers = [one for one in certificates if one.subject == chain[-1].issuer]
         above = next((one for one in issuers if _has_signed(one, chain[-1])), None)
         if above is None and issuers:
-            reason = f"certificate {get_common_name(chain[-1].issuer)!r} in it has not signed certificate {_subject(chain[-1])}"
+            reason = (
+                f"certificate {get_common_name(chain[-1].issuer)!r} in it has not signed certificate"
+                f" {_subject(chain[-1])}"
+            )
             raise Unusable("certificate", f"{reason}: it is another one of the same name, or damaged")
         if above is None or above in chain or _is_root(above, certificates):
             return chain

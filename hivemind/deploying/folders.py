@@ -131,7 +131,8 @@ def _describe_differences(name: str, edits: FolderEdits) -> Iterator[str]:
     top, sync = edits.folder.path, edits.report
     if sync.conflicts:
         yield (
-            f"no edits of {_format_path(top)} are copied to volume {name}, because these files differ, and containers may"
+            f"no edits of {_format_path(top)} are copied to volume {name}, because these files differ,"
+            " and containers may"
             f" have changed them: {_format_file_list(top, sync.conflicts)}. To replace them with yours, run"
             f" `{_make_command(edits.choices, '--overwrite', top, sync.conflicts)}`; to copy only your other edits,"
             f" run `{_make_command(edits.choices, '--keep', top, sync.conflicts)}`"
@@ -139,13 +140,15 @@ def _describe_differences(name: str, edits: FolderEdits) -> Iterator[str]:
     for database in sync.skipped_databases:
         paths = [database.path]
         yield (
-            f"skipping {_format_file_list(top, database.files)}: containers use the database {_format_path(top / database.path)}"
+            f"skipping {_format_file_list(top, database.files)}: containers use the database"
+            f" {_format_path(top / database.path)}"
             f" ({database.kind}) in volume {name}. To stop them and replace its data with yours, run"
             f" `{_make_command(edits.choices, '--overwrite', top, paths)}`; --keep instead silences this warning"
         )
     if sync.left:
         yield (
-            f"volume {name} still has files that are gone here: {_format_file_list(top, sync.left)}. To delete them, run"
+            f"volume {name} still has files that are gone here: {_format_file_list(top, sync.left)}. To"
+            " delete them, run"
             f" `{_make_command(edits.choices, '--overwrite', top, sync.left)}`; --keep instead silences this warning"
         )
 

@@ -81,7 +81,8 @@ async def run_build(
             raise
         if size > _MAX_URL_OPTIONS_SIZE:
             raise DeployError(
-                f"{images[0]} was not built: its build arguments and labels have more than {_MAX_URL_OPTIONS_SIZE // 1000} kB,"
+                f"{images[0]} was not built: its build arguments and labels have more than"
+                f" {_MAX_URL_OPTIONS_SIZE // 1000} kB,"
                 " which this node cannot receive; upgrade the cluster, or shorten them"
             ) from None
         last = await send(options_in_body=False)

@@ -56,7 +56,8 @@ def choose_source(survey: ClusterInventory, preferred: str) -> str:
     newest = [node_id for node_id, rank in ranks.items() if rank == highest]
     if len({digests[node_id] for node_id in newest}) > 1:
         raise UpgradeRefused(
-            f"{format_node_ids(newest)} run different builds of one version, and none is known to be the newest: select the"
+            f"{format_node_ids(newest)} run different builds of one version, and none is known to be the"
+            " newest: select the"
             " source with `hivemind cluster upgrade --from NODE`"
         )
     return preferred if digests.get(preferred) == digests[newest[0]] else newest[0]
@@ -107,7 +108,10 @@ def list_downgrades(survey: ClusterInventory, source: str, program: Installation
     """Yield a message if `program` would be a downgrade, unable to read data stored at a higher feature level."""
     higher = [node_id for node_id, each in survey.list_described() if each.feature_level > program.feature_level]
     if higher:
-        yield f"node {source} supports only feature level {program.feature_level}, which is below {format_node_ids(higher)}"
+        yield (
+            f"node {source} supports only feature level {program.feature_level}, which is below"
+            f" {format_node_ids(higher)}"
+        )
 
 
 def list_node_errors(state: State, node_id: str) -> set[str]:

@@ -221,7 +221,8 @@ class Rollout:
                 elif installed.digest == request.digest:
                     await self._set_node_status(node_id, NodeUpgradeStatus.UPGRADING, "checking that it keeps running")
         raise _Stopped(
-            f"it has not come back within {MAX_SWAP_DURATION_S + SETTLE_S:g} s; see `journalctl -u hivemind` on its machine"
+            f"it has not come back within {MAX_SWAP_DURATION_S + SETTLE_S:g} s; see"
+            " `journalctl -u hivemind` on its machine"
         )
 
     def _set_message(self, message: str) -> None:

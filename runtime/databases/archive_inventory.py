@@ -59,7 +59,10 @@ class ArchiveInventory:
             times = ", ".join([describe_times(each) for each in locked if each.schedule == name][-3:])
             has_one = self.sources[name].archive.is_encrypted
             cause = "that its passphrase cannot decrypt" if has_one else "that is encrypted, and it has no passphrase"
-            command = f"hivemind volume backup-schedule update {format_for_command(name, self.namespace)} --passphrase-file FILE"
+            command = (
+                f"hivemind volume backup-schedule update {format_for_command(name, self.namespace)}"
+                " --passphrase-file FILE"
+            )
             remedy = f"to restore these times, set the passphrase that they were written with: `{command}`"
             problems[name] = f"its target has an archive {cause} ({times}); {remedy}"
         return problems

@@ -238,7 +238,8 @@ class Archiving:
         self._ordered_s.pop(schedule, None)
         message = (
             f"the WAL archive of database {short(self._app)} by schedule {short(schedule)} has a gap: {gap}. `hivemind"
-            f" database info {format_for_command(self._app, self._spec.namespace)}` shows what can be restored, and `hivemind"
+            " database info"
+            f" {format_for_command(self._app, self._spec.namespace)}` shows what can be restored, and `hivemind"
             f" alert ack {AlertKind.ARCHIVE_GAP.id_of(self._app)}` resolves this alert"
         )
         await self._reconcile_alert(AlertKind.ARCHIVE_GAP, Severity.WARNING, message)

@@ -429,7 +429,10 @@ def _read_message(body: bytes) -> str:
 
 async def _check_digest(content: bytes, digest: str) -> None:
     algorithm = digest.partition(":")[0]
-    found = f"{algorithm}:{await _run_in_thread_if_large(len(content), lambda: hashlib.new(algorithm, content).hexdigest())}"
+    found = (
+        f"{algorithm}:"
+        f"{await _run_in_thread_if_large(len(content), lambda: hashlib.new(algorithm, content).hexdigest())}"
+    )
     if found != digest:
         raise RegistryError(f"sent other content than {digest}: its digest is {found}")
 

@@ -72,7 +72,8 @@ def script(users: Mapping[str, Iterable[User]]) -> str:
     The fetch returns whether a request has the basic auth credentials of one of the target's users.
     """
     tables = (
-        f"[{_lua_string(target)}]={{{','.join(f'[{_lua_string(user.name)}]={_lua_string(user.hash)}' for user in own)}}}"
+        f"[{_lua_string(target)}]={{"
+        f"{','.join(f'[{_lua_string(user.name)}]={_lua_string(user.hash)}' for user in own)}}}"
         for target, own in users.items()
     )
     return f"local users = {{{','.join(tables)}}}\n{_SCRIPT}"

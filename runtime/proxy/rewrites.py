@@ -84,7 +84,10 @@ def write_rewrites(rewrites: Sequence[PathRewrite]) -> Iterator[str]:
 
 def _substitute(pattern: str, to: str) -> Iterator[str]:
     """Yield the rules that set `txn.replaced` to `txn.subject` with all matches replaced."""
-    is_bounded = f"{{ var(txn.subject) -m len le {_MAX_SUBJECT_BYTES} }} {{ var(txn.subject) -m reg {quote_word(_step_limit_pattern(pattern))} }}"
+    is_bounded = (
+        f"{{ var(txn.subject) -m len le {_MAX_SUBJECT_BYTES} }} {{ var(txn.subject) -m reg"
+        f" {quote_word(_step_limit_pattern(pattern))} }}"
+    )
     yield f"http-request return status 414 unless {is_bounded}"
     replacement = GROUP_REFERENCE.sub(lambda group: f"\\{group[1] or group[2]}", to)
     yield _set("replaced", f"var(txn.subject),regsub('(?:{pattern}){_NOT_AFTER_MATCH}','{replacement}',g)")

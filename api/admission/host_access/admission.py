@@ -95,7 +95,8 @@ def authorise_values(
         raise PermissionDenied(_explain(added, author.lacked_permission))
     if hard is not None and (paths := {each.path for each in added if each.is_power} - _refused_by_cluster(value)):
         raise Conflict(
-            f"{format_paths(sorted(paths))}: namespace {namespace!r} is in tenant {hard.id!r}, whose isolation_level hard"
+            f"{format_paths(sorted(paths))}: namespace {namespace!r} is in tenant {hard.id!r}, whose"
+            " isolation_level hard"
             " does not allow access to nodes"
         )
 

@@ -194,7 +194,8 @@ def explain_engines(state: State, namespaces: Collection[str]) -> str:
     if not nodes or not namespaces:
         return ""
     return (
-        f"On nodes with the process engine ({format_paths(sorted(node.id for node in nodes))}), commands have all privileges"
+        f"On nodes with the process engine ({format_paths(sorted(node.id for node in nodes))}), commands"
+        " have all privileges"
         " of the daemon's user. Its users run commands there only if the node has their namespace in a label, as in"
         f" {TRUST_LABEL}={'+'.join(sorted(namespaces))}"
     )

@@ -129,7 +129,8 @@ def _check_shared_networks(own: Sequence[ProjectContainer], others: Sequence[Pro
     ways = []
     if order := order_connected_projects(own, others):
         ways.append(
-            f"Adopt these projects one right after another, each with {ALLOW_DISCONNECT_FLAG}, in this order: {', '.join(order)}. They"
+            f"Adopt these projects one right after another, each with {ALLOW_DISCONNECT_FLAG}, in this"
+            f" order: {', '.join(order)}. They"
             " reach each other again as stacks (`hivemind help move-in`)"
         )
     if proxies := sorted({each.name for each in connected if runs_traefik(each.image)}):

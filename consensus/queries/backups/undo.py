@@ -126,6 +126,7 @@ def describe_partial(copy: KeptCopy) -> str:
     """Explain why a partial copy cannot become a volume's data, and what to do instead."""
     return (
         f"kept copy {copy.id} has only the files that {copy.undo and copy.undo.cause} replaced: put them back with"
-        f" `hivemind volume undo {format_for_command(copy.volume, copy.namespace)} --kept-copy {copy.id}`, or download them"
+        f" `hivemind volume undo {format_for_command(copy.volume, copy.namespace)} --kept-copy"
+        f" {copy.id}`, or download them"
         f" with `hivemind volume kept backup {copy.id} FILE -n {copy.namespace}`"
     )

@@ -108,5 +108,6 @@ def _translate_affinity(constraint: str) -> list[str]:
     if match["label"] == "role":
         return []
     return [
-        f"{_NODE_LABEL_ALIASES.get(match['label'], match['label'])}{match['operator'].replace('==', '=')}{match['value']}"
+        f"{_NODE_LABEL_ALIASES.get(match['label'], match['label'])}{match['operator'].replace('==', '=')}"
+        f"{match['value']}"
     ]

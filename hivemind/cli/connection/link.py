@@ -254,7 +254,8 @@ def _confirm_ca(server: str, ca: str) -> None:
     found = f"{server} belongs to a cluster that is not known yet. The fingerprint of its CA is"
     if not sys.stdin.isatty():
         raise ServerUnreachable(
-            f"{found} {_compute_fingerprint(ca)}. There is no terminal to confirm it: use --ca-fingerprint; {_FINGERPRINT_HINT}",
+            f"{found} {_compute_fingerprint(ca)}. There is no terminal to confirm it: use"
+            f" --ca-fingerprint; {_FINGERPRINT_HINT}",
             refused=True,
         )
     click.echo(f"{found}\n\n    {_compute_fingerprint(ca)}\n\n{_FINGERPRINT_HINT}.", err=True)

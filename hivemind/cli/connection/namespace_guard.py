@@ -104,7 +104,8 @@ async def confirm_replacing(client: AsyncRequests, name: str, namespace: str) ->
         and not await _is_only_visible_namespace(client, namespace)
     ):
         _confirm(
-            f"{_describe_namespace_mismatch(name, namespace)}, and the file replaces it; `-n {DEFAULT}` creates another app"
+            f"{_describe_namespace_mismatch(name, namespace)}, and the file replaces it; `-n {DEFAULT}`"
+            " creates another app"
         )
 
 

@@ -168,7 +168,8 @@ def _site_problem(state: State, app: App) -> Problem | None:
     requests = f"hivemind app requests {argument}" + ("" if found[0][1].is_slow else " --status 5xx")
     causes = "".join(f"; {cause}" for cause in islice(list_likely_causes(state, app), _MAX_REASONS))
     message = (
-        f"{describe_domain_problem(*found[0])}{f', and {others} more of its domains' if others else ''}{causes}; see the"
+        f"{describe_domain_problem(*found[0])}{f', and {others} more of its domains' if others else ''}"
+        f"{causes}; see the"
         f" requests with `{requests}`, and the app's latest logs with `hivemind logs {argument} --tail 20`"
     )
     is_preview = app.spec.namespace in state.previews

@@ -222,7 +222,8 @@ class _FileEmbedder:
         user = (service.get("user") or "0").partition(":")[0]
         if not mode & 0o044 and user not in ("0", "root", str(access.uid)):
             self._warnings.append(
-                f"{place}: {self._format_path(file)} has mode {access.mode}, so only root and uid {access.uid} can read it;"
+                f"{place}: {self._format_path(file)} has mode {access.mode}, so only root and uid"
+                f" {access.uid} can read it;"
                 f" the service runs as {user}"
             )
         return {**mount, "x-writable": True} if writable else mount
@@ -265,7 +266,8 @@ class _FileEmbedder:
                 continue
             if sources.get(f"{target}/{path.relative_to(outer).as_posix()}") != path:
                 self._warnings.append(
-                    f"{self._format_path(path)} has its own volume {place.volume}, so the mounts of {self._format_path(outer)} show"
+                    f"{self._format_path(path)} has its own volume {place.volume}, so the mounts of"
+                    f" {self._format_path(outer)} show"
                     " other files there; see `hivemind help compose-mounts`"
                 )
 

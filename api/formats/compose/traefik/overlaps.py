@@ -105,7 +105,10 @@ def restrict_overlapping_routes(
             else:
                 rival, problem = conflict
                 shown = domain + path.removesuffix(_UNMATCHED_SUFFIX)
-                message = f"router {chosen.router.name!r} would handle some requests to {shown} {problem}{_EXPLICIT_ROUTES_HINT}"
+                message = (
+                    f"router {chosen.router.name!r} would handle some requests to {shown}"
+                    f" {problem}{_EXPLICIT_ROUTES_HINT}"
+                )
                 refusals.setdefault(rival.where, Note(rival.where, message, refused=True))
     notes += refusals.values()
     notes += (note for note in _warn_about_partial_prefixes(claims, routes_by_domain) if not refusals)
