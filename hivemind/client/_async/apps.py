@@ -27,7 +27,7 @@ class AsyncAppMethods(AsyncOperations):
         return typed(await self.get(f"/apps/{path_part(name)}"), models.AppDetail)
 
     async def delete_app(self, name: str) -> models.Done:
-        """Delete an app with its containers."""
+        """Delete an app and its containers."""
         return typed(await self.delete(f"/apps/{path_part(name)}"), models.Done)
 
     async def scale(self, name: str, replicas: int) -> models.Scaled:
@@ -35,18 +35,21 @@ class AsyncAppMethods(AsyncOperations):
         return typed(await self.post("/scale", {"name": name, "replicas": replicas}), models.Scaled)
 
     async def stop_app(self, name: str) -> models.Scaled:
-        """Stop the containers of an app. The app keeps its settings, and its number of replicas for the next start."""
+        """Stop an app's containers.
+
+        The app keeps its settings, and remembers its replica count for the next start.
+        """
         return typed(await self.post(f"/apps/{path_part(name)}/stop"), models.Scaled)
 
     async def start_app(self, name: str) -> models.Scaled:
-        """Start a stopped app with as many replicas as before, or replace the replicas that have exited or failed."""
+        """Start a stopped app with its previous replica count, or replace replicas that have exited or failed."""
         return typed(await self.post(f"/apps/{path_part(name)}/start"), models.Scaled)
 
     async def restart(self, name: str) -> models.Done:
         """Restart an app by replacing its replicas one at a time.
 
-        With `pull_policy: always`, they get the newest image of their tag, unless the app is a service of a compose
-        file.
+        With `pull_policy: always`, the new replicas get the tag's newest image, unless the app is a service of a
+        compose file.
         """
         return typed(await self.post("/restart", {"name": name}), models.Done)
 

@@ -30,7 +30,10 @@ class AsyncBackupPolicyMethods(AsyncOperations):
         keep_hours: int | None = None,
         verify_budget_bytes: int | None = None,
     ) -> models.BackupPolicyDetail:
-        """Create or open a repository, test it from all nodes, and back up everything to it from now on."""
+        """Set up the backup repository.
+
+        This creates or opens the repository, tests it from all nodes, and sends all future backups to it.
+        """
         body = given(
             {
                 "target": target,
@@ -69,9 +72,9 @@ class AsyncBackupPolicyMethods(AsyncOperations):
         return typed(await self.patch("/backups/policy", body), models.BackupPolicyDetail)
 
     async def delete_backup_policy(self) -> models.Done:
-        """Stop all backups, and disconnect the repository. Its contents are kept."""
+        """Stop all backups and disconnect the repository. Its contents are kept."""
         return typed(await self.delete("/backups/policy"), models.Done)
 
     async def change_backup_passphrase(self, passphrase: str) -> models.Done:
-        """Change the passphrase of the repository, for all its recovery points."""
+        """Change the backup repository's passphrase. This applies to all its recovery points."""
         return typed(await self.post("/backups/passphrase", {"passphrase": passphrase}), models.Done)

@@ -24,7 +24,11 @@ class AsyncCatalogMethods(AsyncOperations):
         )
 
     async def template(self, name: str, *, source: str | None = None) -> models.TemplateDetail:
-        """Get a template with its variables and images, and the node access, ports and external volumes it requires."""
+        """Get a template.
+
+        The response lists its variables and images, and the node access, ports and external volumes that it
+        requires.
+        """
         return typed(await self.get(f"/catalog/templates/{path_part(name)}", source=source), models.TemplateDetail)
 
     async def install_template(
@@ -45,7 +49,10 @@ class AsyncCatalogMethods(AsyncOperations):
         atomic: bool | None = None,
         timeout: float | None = None,
     ) -> models.Installation:
-        """Install a template as a stack, or update such a stack, with its passwords and the user's changes kept."""
+        """Install a template as a stack, or update such a stack.
+
+        An update keeps the stack's passwords and the user's changes.
+        """
         body = given(
             {
                 "template": template,
@@ -67,7 +74,7 @@ class AsyncCatalogMethods(AsyncOperations):
         return typed(await self.post("/catalog/install", body), models.Installation)
 
     async def template_stacks(self, *, refresh: bool = False) -> models.TemplateStacks:
-        """List the stacks that were installed from templates, and whether they have newer templates or images."""
+        """List the stacks installed from templates, and whether newer templates or images are available."""
         return typed(await self.get("/catalog/installed", refresh=refresh), models.TemplateStacks)
 
     async def upgrade_template_stack(
@@ -80,7 +87,7 @@ class AsyncCatalogMethods(AsyncOperations):
         atomic: bool | None = None,
         timeout: float | None = None,
     ) -> models.TemplateUpgrade:
-        """Upgrade a stack from a template to the newest images of its tags. Its settings are unchanged."""
+        """Upgrade a stack installed from a template to the newest images of its tags. Its settings are unchanged."""
         body = given(
             {
                 "name": name,

@@ -23,7 +23,10 @@ class AsyncCloneMethods(AsyncOperations):
         partial: bool | None = None,
         dry_run: bool | None = None,
     ) -> models.RestoreStarted:
-        """Roll back a deploy together with its data migration. Later writes are removed, but kept for an undo."""
+        """Roll back a deploy together with its data migration.
+
+        Later writes are removed, but retained so that the rollback can be undone.
+        """
         body = given({"to": to, "point": point, "partial": partial, "dry_run": dry_run})
         return typed(await self.post(f"/stacks/{path_part(name)}/rollback-data", body), models.RestoreStarted)
 
@@ -36,8 +39,9 @@ class AsyncCloneMethods(AsyncOperations):
         allow_outbound: bool | None = None,
         dry_run: bool | None = None,
     ) -> models.RestoreStarted:
-        """Copy a stack with its secrets and data into an isolated namespace. The response is a restore of the new
-        stack.
+        """Clone a stack, with its secrets and data, into an isolated namespace.
+
+        The response describes the restore that creates the new stack.
         """
         body = given({"target": target, "point": point, "allow_outbound": allow_outbound, "dry_run": dry_run})
         return typed(await self.post(f"/stacks/{path_part(name)}/clone", body), models.RestoreStarted)
@@ -45,7 +49,10 @@ class AsyncCloneMethods(AsyncOperations):
     async def verify_backups(
         self, *, stacks: Sequence[str] | None = None, point: str | None = None
     ) -> models.RequestedRestoreTests:
-        """Test backups now: each stack is restored as an isolated clone, started, checked and deleted."""
+        """Test backups now.
+
+        Each stack is restored as an isolated clone, started, checked and deleted.
+        """
         return typed(
             await self.post("/backups/verify", given({"stacks": stacks, "point": point})), models.RequestedRestoreTests
         )

@@ -40,8 +40,8 @@ class AsyncDatabaseMethods(AsyncOperations):
         """Restore a database to a point in time, from a base backup and the archived WAL.
 
         By default the result is a new app without a network, in which `exec` can read the data. With `replace`, the
-        live database restarts with it, and its current data is kept for an undo. The request returns when the data
-        is ready.
+        live database restarts with the restored data, and its current data is kept for an undo. The request returns
+        when the data is ready.
         """
         body = given(
             {
@@ -57,7 +57,7 @@ class AsyncDatabaseMethods(AsyncOperations):
         return typed(await self.post_and_wait(f"/databases/{path_part(name)}/restore", body), models.DatabaseRestore)
 
     async def upgrade_database(self, name: str, image: str, *, check: bool | None = None) -> models.DatabaseUpgrade:
-        """Start the upgrade of a database to a later major version and image. The request returns immediately.
+        """Start a major version upgrade of a database. The request returns immediately.
 
         After a check, the app is stopped while its data is converted. If the new version does not start, the upgrade
         is rolled back. Otherwise the previous data is kept for an undo.

@@ -14,7 +14,10 @@ class AsyncDomainMethods(AsyncOperations):
     """The operations of domains."""
 
     async def domains(self, **query: Scalar) -> Page[models.Domain]:
-        """List the domains of the apps that you can view. With `namespace`, other apps of these domains are omitted."""
+        """List the domains of the apps that you can view.
+
+        With `namespace`, apps in other namespaces that share these domains are omitted.
+        """
         return await self.list_of("/domains", "domains", models.Domain, query)
 
     async def domain(self, domain: str) -> models.DomainDetail:
@@ -24,6 +27,9 @@ class AsyncDomainMethods(AsyncOperations):
     async def update_domain(
         self, domain: str, *, maintenance: bool | None = None, page: str | None = None
     ) -> models.DomainDetail:
-        """Turn a domain's maintenance mode on or off, or set its page, for all of its apps that you can view."""
+        """Set a domain's maintenance mode or its maintenance page.
+
+        The change applies to all of the domain's apps that you can view.
+        """
         body = given({"maintenance": maintenance, "page": page})
         return typed(await self.patch(f"/domains/{path_part(domain)}", body), models.DomainDetail)

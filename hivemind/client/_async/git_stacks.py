@@ -35,8 +35,9 @@ class AsyncGitStackMethods(AsyncOperations):
         status_config: Mapping[str, Any] | None = None,
         stack_config: Mapping[str, Any] | None = None,
     ) -> models.StackRun:
-        """Deploy a stack from a git repository now and on each push, with your permissions. Replaces earlier
-        settings.
+        """Deploy a stack from a git repository, now and on each push.
+
+        The deploys run with your permissions. This replaces any earlier repository settings.
         """
         body = given(
             {
@@ -60,14 +61,18 @@ class AsyncGitStackMethods(AsyncOperations):
         return typed(await self.put(f"/stacks/{path_part(name)}/source", body), models.StackRun)
 
     async def detach_stack(self, name: str) -> models.Done:
-        """Disconnect a stack from its repository. The apps keep running; the stack's pipeline is deleted with its
-        runs.
+        """Disconnect a stack from its git repository.
+
+        The apps keep running. The stack's pipeline is deleted together with its runs.
         """
         return typed(await self.delete(f"/stacks/{path_part(name)}/source"), models.Done)
 
     async def roll_back_stack(
         self, name: str, *, commit: str | None = None, deploy: int | None = None
     ) -> models.StackRun:
-        """Redeploy an earlier commit with the current variables. It stays deployed until the next push."""
+        """Roll back a git stack to an earlier commit.
+
+        The commit is redeployed with the current variables, and stays deployed until the next push.
+        """
         body = given({"commit": commit, "deploy": deploy})
         return typed(await self.post(f"/stacks/{path_part(name)}/rollback", body), models.StackRun)

@@ -29,12 +29,15 @@ class AsyncHelmMethods(AsyncOperations):
         password: str | None = None,
         is_oci: bool | None = None,
     ) -> models.HelmRepository:
-        """Add a Helm repository, or change its credentials, which are stored as a secret in namespace `default`."""
+        """Add a Helm repository, or change its credentials.
+
+        The credentials are stored as a secret in the namespace `default`.
+        """
         body = given({"name": name, "url": url, "username": username, "password": password, "is_oci": is_oci})
         return typed(await self.post("/helm/repositories", body), models.HelmRepository)
 
     async def remove_repository(self, name: str) -> models.Done:
-        """Remove a Helm repository. Its releases stay."""
+        """Remove a Helm repository. Releases installed from it are kept."""
         return typed(await self.delete(f"/helm/repositories/{path_part(name)}"), models.Done)
 
     async def search_charts(
@@ -199,7 +202,7 @@ class AsyncHelmMethods(AsyncOperations):
         reuse_values: bool | None = None,
         reset_values: bool | None = None,
     ) -> models.HelmRelease:
-        """Upgrade a release to another version or other values of its chart."""
+        """Upgrade a release to another chart version or to new values."""
         body = given(
             {
                 "chart": chart,
@@ -235,7 +238,7 @@ class AsyncHelmMethods(AsyncOperations):
         detach: bool | None = None,
         dry_run: bool | None = None,
     ) -> models.HelmRelease:
-        """Roll a release back to an earlier revision, which creates a new revision."""
+        """Roll back a release to an earlier revision. This creates a new revision."""
         body = given(
             {
                 "revision": revision,
@@ -256,14 +259,17 @@ class AsyncHelmMethods(AsyncOperations):
         timeout: str | int | float | None = None,
         detach: bool | None = None,
     ) -> models.HelmRelease:
-        """Run the tests of a release: the hooks of its chart for the event `test`."""
+        """Run a release's tests, which are its chart's hooks for the event `test`."""
         body = given({"names": names, "timeout": timeout, "detach": detach})
         return typed(await self.post(f"/helm/releases/{path_part(name)}/test", body), models.HelmRelease)
 
     async def uninstall_helm(
         self, name: str, *, no_hooks: bool = False, timeout: str | None = None, detach: bool = False
     ) -> models.Done:
-        """Delete the apps, jobs, secrets and config files of a release. Its volumes stay."""
+        """Uninstall a release.
+
+        This deletes its apps, jobs, secrets and config files. Its volumes are kept.
+        """
         return typed(
             await self.delete(f"/helm/releases/{path_part(name)}", no_hooks=no_hooks, timeout=timeout, detach=detach),
             models.Done,

@@ -17,7 +17,7 @@ class AsyncImageMethods(AsyncOperations):
         return await self.list_of("/images", "images", models.Image, query)
 
     async def pulls(self, **query: Scalar) -> Page[models.Pull]:
-        """List the image pulls that have started, with their progress."""
+        """List the image pulls in progress."""
         return await self.list_of("/images/pulls", "pulls", models.Pull, query)
 
     async def pull_image(

@@ -14,7 +14,10 @@ class AsyncJoinTokenMethods(AsyncOperations):
     """The operations of join tokens."""
 
     async def rotate_join_token(self) -> models.RotatedJoinToken:
-        """Rotate the cluster's join token. Nodes can no longer join with the old one or with `cluster_secret`."""
+        """Rotate the cluster's join token.
+
+        Nodes can no longer join with the old token or with `cluster_secret`.
+        """
         return typed(await self.post("/cluster/token/rotate"), models.RotatedJoinToken)
 
     async def join_tokens(self, **query: Scalar) -> Page[models.JoinToken]:
@@ -24,10 +27,16 @@ class AsyncJoinTokenMethods(AsyncOperations):
     async def create_join_token(
         self, *, expires_in: str | int | float | None = None, uses: int | None = None, description: str | None = None
     ) -> models.CreatedJoinToken:
-        """Create a join token with an expiry or a limit on its uses. Only this response contains it."""
+        """Create a join token with an expiry or a maximum number of uses.
+
+        The token is only returned in this response.
+        """
         body = given({"expires_in": expires_in, "uses": uses, "description": description})
         return typed(await self.post("/cluster/join-tokens", body), models.CreatedJoinToken)
 
     async def delete_join_token(self, token_id: str) -> models.Done:
-        """Revoke a join token. Nodes that have joined with it stay."""
+        """Revoke a join token.
+
+        Nodes that have already joined with it remain in the cluster.
+        """
         return typed(await self.delete(f"/cluster/join-tokens/{path_part(token_id)}"), models.Done)

@@ -16,7 +16,7 @@ class AsyncNewStackMethods(AsyncOperations):
     """The operations of new stacks."""
 
     async def check_stack_name(self, name: str) -> models.StackName:
-        """Check whether a name is free for a new stack, and get the domain that the cluster offers it."""
+        """Check whether a stack name is available, and get a suggested domain."""
         return typed(await self.get(f"/stacks/{path_part(name)}/availability"), models.StackName)
 
     async def inspect_repository(
@@ -31,9 +31,10 @@ class AsyncNewStackMethods(AsyncOperations):
         format: str | None = None,
         build: Mapping[str, Any] | None = None,
     ) -> models.RepositoryInspection:
-        """Read a git repository, and get its branch, build method, ports and missing variables. Nothing is stored.
+        """Preview a deploy from a git repository.
 
-        It needs the permissions of a deploy from git. Submodules and Git LFS files are not read.
+        Returns the branch, build method, ports and missing variables. Nothing is stored. Requires the same
+        permissions as a deploy from git. Submodules and Git LFS files are not fetched.
         """
         body = given(
             {

@@ -83,7 +83,10 @@ class AsyncObservabilityMethods(AsyncOperations):
         sample_rate: float | None = None,
         secret: str | None = None,
     ) -> models.Tracing:
-        """Export the traces of requests, including the containers that they start."""
+        """Configure the export of request traces.
+
+        A trace includes the containers that the request starts.
+        """
         body = given({"endpoint": endpoint, "service_name": service_name, "sample_rate": sample_rate, "secret": secret})
         return typed(await self.post("/observability/tracing/configure", body), models.Tracing)
 

@@ -91,7 +91,7 @@ class AsyncPipelineMethods(AsyncOperations):
         stack_config: Mapping[str, Any] | None = None,
         namespace: str | None = None,
     ) -> models.Done:
-        """Replace the settings of a pipeline. Its webhook stays."""
+        """Replace the settings of a pipeline. Its webhook is unchanged."""
         body = given(
             {
                 "repository_url": repository_url,
@@ -116,7 +116,7 @@ class AsyncPipelineMethods(AsyncOperations):
         return typed(await self.put(f"/cicd/pipelines/{path_part(pipeline_id)}", body), models.Done)
 
     async def delete_pipeline(self, pipeline_id: str) -> models.Done:
-        """Delete a pipeline with its runs. The app that it deployed stays."""
+        """Delete a pipeline and its runs. The app that it deployed is kept."""
         return typed(await self.delete(f"/cicd/pipelines/{path_part(pipeline_id)}"), models.Done)
 
     async def trigger_pipeline(self, pipeline_id: str, *, tag: str | None = None) -> models.Trigger:
@@ -151,7 +151,7 @@ class AsyncPipelineMethods(AsyncOperations):
         )
 
     async def pipeline_run_log(self, pipeline_id: str, run_id: str, *, offset: int | None = None) -> models.PipelineLog:
-        """Get a part of the log of a run. Its node keeps the first 16 MiB."""
+        """Get a chunk of a pipeline run's log. Only the first 16 MiB are stored, on the node that executes the run."""
         return typed(
             await self.get(f"/cicd/pipelines/{path_part(pipeline_id)}/runs/{path_part(run_id)}/log", offset=offset),
             models.PipelineLog,

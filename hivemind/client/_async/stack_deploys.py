@@ -28,7 +28,10 @@ class AsyncStackDeployMethods(AsyncOperations):
         )
 
     async def redeploy_stack(self, name: str, number: str, *, timeout: float | None = None) -> models.Stack:
-        """Roll a stack back to a retained deploy, by a new atomic deploy of its version. The data in volumes stays."""
+        """Roll a stack back to a retained deploy.
+
+        That deploy's version is applied as a new atomic deploy. The data in volumes is unchanged.
+        """
         body = given({"timeout": timeout})
         return typed(
             await self.post(f"/stacks/{path_part(name)}/deploys/{path_part(number)}/redeploy", body), models.Stack

@@ -42,11 +42,11 @@ class AsyncStackMethods(AsyncOperations):
         adopt: bool | None = None,
         adopt_options: Mapping[str, Any] | None = None,
     ) -> models.Stack:
-        """Deploy a compose project: create what is missing, update what differs, delete what is gone.
+        """Deploy a Compose project as a stack, creating, updating and deleting objects to match its files.
 
-        All objects change together, or none does. Updates of apps then proceed by their strategies. Services that
-        were stopped, or have exited or failed, start again. With `atomic`, the cluster finishes the deploy or rolls
-        it back.
+        All objects change in one transaction. Each changed app is then rolled out according to its update strategy.
+        Services that were stopped, or have exited or failed, start again. With `atomic`, the cluster either
+        completes the deploy or rolls it back.
         """
         body = given(
             {
@@ -77,7 +77,7 @@ class AsyncStackMethods(AsyncOperations):
         overrides: Sequence[str] | None = None,
         files: Mapping[str, Mapping[str, Any]] | None = None,
     ) -> models.Compose:
-        """Read a compose file, without deploying it."""
+        """Parse a Compose file without deploying it."""
         body = given(
             {"file": file, "variables": variables, "environment": environment, "overrides": overrides, "files": files}
         )
@@ -94,14 +94,14 @@ class AsyncStackMethods(AsyncOperations):
         return typed(await self.post(f"/stacks/{path_part(name)}/revert", body), models.Stack)
 
     async def stop_stack(self, name: str) -> models.Stack:
-        """Stop all apps of a stack. They keep their settings, and their numbers of replicas for the next start.
+        """Stop all apps of a stack. Their settings and replica counts are kept for the next start.
 
-        Its scheduled jobs are suspended, and their runs stopped.
+        The stack's scheduled jobs are suspended, and their runs are stopped.
         """
         return typed(await self.post(f"/stacks/{path_part(name)}/stop"), models.Stack)
 
     async def start_stack(self, name: str) -> models.Stack:
-        """Start the apps of a stack that were stopped, or have exited or failed, in the order of their dependencies.
+        """Start a stack's stopped, exited and failed apps in dependency order.
 
         Its scheduled jobs resume, unless its files suspend them.
         """
@@ -112,14 +112,14 @@ class AsyncStackMethods(AsyncOperations):
         return typed(await self.post(f"/stacks/{path_part(name)}/restart"), models.Stack)
 
     async def stack_file(self, name: str, *, settings: bool = False) -> models.ComposeFiles:
-        """Get the compose file of a stack's last deploy, with the files and variables that came with it."""
+        """Get the Compose file of a stack's last deploy, with its accompanying files and variables."""
         return typed(await self.get(f"/stacks/{path_part(name)}/file", settings=settings), models.ComposeFiles)
 
     async def delete_stack(self, name: str, *, volumes: bool = False, secrets: bool = False) -> models.Done:
-        """Delete the apps and jobs of a stack, and its stored compose file. By default, its other objects stay.
+        """Delete a stack's apps, jobs and stored Compose file. By default, its other objects are kept.
 
-        A stack from git is disconnected from its repository, and its network policies and Helm release are deleted,
-        too. A clone also loses the apps and jobs that were copied with it. A stack that has only settings loses
-        them.
+        A stack deployed from git is disconnected from its repository, and its network policies and Helm release are
+        deleted too. For a cloned stack, the apps and jobs that were copied with it are also deleted. For a stack
+        that consists only of settings, the settings are deleted.
         """
         return typed(await self.delete(f"/stacks/{path_part(name)}", volumes=volumes, secrets=secrets), models.Done)

@@ -13,7 +13,7 @@ class AsyncSurvivalMethods(AsyncOperations):
     """The operations of survival."""
 
     async def stack_survival(self, name: str) -> models.Survival:
-        """Get the impact on a stack of the failure of each machine that has its replicas or its data."""
+        """Get how a stack would be affected by the failure of each machine that holds its replicas or data."""
         return typed(await self.get(f"/stacks/{path_part(name)}/survival"), models.Survival)
 
     async def node_survival(self, node_id: str) -> models.Survival:

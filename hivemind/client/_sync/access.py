@@ -49,7 +49,7 @@ class SyncAccessMethods(SyncOperations):
         return typed(self.post("/auth/rotate-keys"), models.Done)
 
     def create_route_login(self, ticket: str) -> models.AppLogin:
-        """Log in to an app whose route has `login`. The session there ends with the token of this request."""
+        """Log in to an app whose route has `login` set. The app session ends when this request's token does."""
         return typed(self.post("/auth/route-logins", {"ticket": ticket}), models.AppLogin)
 
     def users(self, **query: Scalar) -> Page[models.User]:
@@ -68,15 +68,18 @@ class SyncAccessMethods(SyncOperations):
     def delete_user(self, user_id: str, *, hand_to: str | None = None) -> models.Done:
         """Delete a user.
 
-        The user's automations stop with an alert if they run external code, send data out or have node access. You
-        become the owner of the others. `warnings` names each object.
+        Automations that the user owns are stopped, with an alert, if they run external code, send data out or have
+        node access. You become the owner of the user's other automations. `warnings` names each affected object.
         """
         return typed(self.delete(f"/users/{path_part(user_id)}", hand_to=hand_to), models.Done)
 
     def set_password(
         self, user_id: str, password: str, *, current_password: str | None = None, keep_api_keys: bool | None = None
     ) -> models.Done:
-        """Set the password of a user, which revokes the user's tokens and API keys. Your own needs the current one."""
+        """Set the password of a user, which revokes the user's tokens and API keys.
+
+        Changing your own password requires the current one.
+        """
         body = given({"password": password, "current_password": current_password, "keep_api_keys": keep_api_keys})
         return typed(self.put(f"/users/{path_part(user_id)}/password", body), models.Done)
 
@@ -85,10 +88,10 @@ class SyncAccessMethods(SyncOperations):
         return typed(self.put(f"/users/{path_part(user_id)}/role", {"role": role}), models.Done)
 
     def owned(self, **query: Scalar) -> Page[models.Owned]:
-        """List the automations with their owners: pipelines, schedules, image updates, alert receivers and exports.
+        """List automations and their owners.
 
-        The filter `owner` also finds the objects for which that user has chosen a destination or granted node
-        access.
+        Automations are pipelines, schedules, image updates, alert receivers and exports. The `owner` filter also
+        matches automations for which that user chose a destination or granted node access.
         """
         return self.list_of("/owners", "objects", models.Owned, query)
 
@@ -140,7 +143,9 @@ class SyncAccessMethods(SyncOperations):
         return typed(self.post("/auth/totp", {"password": password}), models.TotpSecret)
 
     def confirm_totp(self, code: str) -> models.RecoveryCodes:
-        """Enable two-factor authentication with a first code. Your other sessions end; your API keys stay valid."""
+        """Enable two-factor authentication by confirming a first code. Your other sessions end; your API keys stay
+        valid.
+        """
         return typed(self.post("/auth/totp/confirm", {"code": code}), models.RecoveryCodes)
 
     def replace_recovery_codes(self, password: str, code: str) -> models.RecoveryCodes:

@@ -45,5 +45,8 @@ class SyncAddressMethods(SyncOperations):
         return typed(self.get(f"/addresses/{path_part(address)}"), models.FloatingAddress)
 
     def delete_address(self, address: str) -> models.Done:
-        """Delete a floating IP address. Its node releases it; an address of a cloud provider stays in the account."""
+        """Delete a floating IP address.
+
+        The node that holds it releases it. A cloud provider's address stays in the provider's account.
+        """
         return typed(self.delete(f"/addresses/{path_part(address)}"), models.Done)

@@ -27,7 +27,7 @@ class SyncAppMethods(SyncOperations):
         return typed(self.get(f"/apps/{path_part(name)}"), models.AppDetail)
 
     def delete_app(self, name: str) -> models.Done:
-        """Delete an app with its containers."""
+        """Delete an app and its containers."""
         return typed(self.delete(f"/apps/{path_part(name)}"), models.Done)
 
     def scale(self, name: str, replicas: int) -> models.Scaled:
@@ -35,18 +35,21 @@ class SyncAppMethods(SyncOperations):
         return typed(self.post("/scale", {"name": name, "replicas": replicas}), models.Scaled)
 
     def stop_app(self, name: str) -> models.Scaled:
-        """Stop the containers of an app. The app keeps its settings, and its number of replicas for the next start."""
+        """Stop an app's containers.
+
+        The app keeps its settings, and remembers its replica count for the next start.
+        """
         return typed(self.post(f"/apps/{path_part(name)}/stop"), models.Scaled)
 
     def start_app(self, name: str) -> models.Scaled:
-        """Start a stopped app with as many replicas as before, or replace the replicas that have exited or failed."""
+        """Start a stopped app with its previous replica count, or replace replicas that have exited or failed."""
         return typed(self.post(f"/apps/{path_part(name)}/start"), models.Scaled)
 
     def restart(self, name: str) -> models.Done:
         """Restart an app by replacing its replicas one at a time.
 
-        With `pull_policy: always`, they get the newest image of their tag, unless the app is a service of a compose
-        file.
+        With `pull_policy: always`, the new replicas get the tag's newest image, unless the app is a service of a
+        compose file.
         """
         return typed(self.post("/restart", {"name": name}), models.Done)
 

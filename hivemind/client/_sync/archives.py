@@ -1,5 +1,5 @@
 # Made from _async by scripts/sync_client.py; change it there.
-"""Data of any length: that of a volume, and the replicated state."""
+"""Client methods that stream large downloads and uploads: backups, volume data, files and build contexts."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from hivemind.client.answers import typed
 
 
 class SyncArchiveMethods(SyncOperations):
-    """Backups that the client reads, and archives that it sends."""
+    """The client methods that download or upload archives and files as streams of chunks."""
 
     def backup(self, write: Callable[[bytes], object], *, consistent: bool = True) -> None:
-        """Read a backup of the replicated state, which `hivemind admin restore` takes, and give each piece to `write`.
+        """Download a backup of the replicated state for `hivemind admin restore`, passing each chunk to `write`.
 
-        A `consistent` backup has all changes that were acknowledged before. Without it, the asked node answers from its
-        own copy, even if there is no leader.
+        A `consistent` backup contains every change that was acknowledged before the call. Otherwise the contacted node
+        uses its own copy of the state, which works even without a leader.
         """
         with self.download("/cluster/backup", consistent=consistent) as pieces:
             for piece in pieces:
@@ -34,7 +34,7 @@ class SyncArchiveMethods(SyncOperations):
         *,
         compression: str = "zstd",
     ) -> AbstractContextManager[Iterator[bytes]]:
-        """Read the data of a volume as a tar archive, compressed with ``zstd`` or ``gzip``, piece by piece.
+        """Stream a volume's data as a tar archive, compressed with ``zstd`` or ``gzip``.
 
         The iterator raises if the archive is incomplete.
         """
@@ -46,7 +46,7 @@ class SyncArchiveMethods(SyncOperations):
         *,
         compression: str = "zstd",
     ) -> AbstractContextManager[Iterator[bytes]]:
-        """Read a kept copy of a volume, as `backup_volume` reads the volume."""
+        """Stream a retained copy of a volume as a tar archive, in the same way as `backup_volume`."""
         return self.download(f"/kept-copies/{path_part(copy_id)}/backup", compression=compression)
 
     def fetch_kept_files(
@@ -55,7 +55,10 @@ class SyncArchiveMethods(SyncOperations):
         *,
         under: str | None = None,
     ) -> AbstractContextManager[Iterator[bytes]]:
-        """Read the unreplicated files of a kept copy, or those `under` a path, as a gzipped tar archive."""
+        """Stream the unreplicated files of a retained volume copy as a gzipped tar archive.
+
+        `under` limits it to a path.
+        """
         query = {} if under is None else {"under": under}
         return self.download(f"/kept-copies/{path_part(copy_id)}/files/archive", **query)
 
@@ -66,7 +69,7 @@ class SyncArchiveMethods(SyncOperations):
         *,
         node: str | None = None,
     ) -> AbstractContextManager[Iterator[bytes]]:
-        """Read a stored backup of a schedule, piece by piece: a compressed tar archive or dump, without encryption."""
+        """Stream a stored backup of a backup schedule, as an unencrypted, compressed tar archive or database dump."""
         return self.download(f"/backup-schedules/{path_part(schedule)}/backups/{path_part(backup)}", node=node)
 
     def build_image(
@@ -77,9 +80,10 @@ class SyncArchiveMethods(SyncOperations):
         namespace: str | None = None,
         options: Mapping[str, Any] = {},
     ) -> AbstractContextManager[Iterator[bytes]]:
-        """Build an image from a tar archive with a Dockerfile, and store it in the cluster.
+        """Build an image from a tar archive that contains a Dockerfile, and store it in the cluster.
 
-        The answer has a JSON document in each line: `log`, a line of the output; at the end `digest`, or `error`.
+        The response has one JSON object per line. Each line of build output is in `log`. The last object has either
+        `digest` or `error`.
         """
         text = json.dumps(dict(options))
         return self.exchange("/images/build", context, image=image, namespace=namespace or self.namespace, options=text)
@@ -91,17 +95,17 @@ class SyncArchiveMethods(SyncOperations):
         *,
         node: str | None = None,
     ) -> models.VolumeData:
-        """Replace the data of a volume by that of an archive, or change nothing."""
+        """Replace a volume's data with the contents of an archive. If this fails, the volume is unchanged."""
         answer = self.upload(f"/volumes/{path_part(name)}/restore", pieces, node=node)
         return typed(answer.data, models.VolumeData)
 
     def sync_volume(self, name: str, pieces: Iterator[bytes], *, dry_run: bool = False) -> models.SyncReport:
-        """Copy the edits of a folder to a volume, from an archive as `hivemind stack deploy` makes it."""
+        """Apply a folder's changes to a volume, from an archive in the format that `hivemind stack deploy` creates."""
         answer = self.upload(f"/volumes/{path_part(name)}/sync", pieces, dry_run=dry_run)
         return typed(answer.data, models.SyncReport)
 
     def read_volume_file(self, name: str, path: str) -> AbstractContextManager[Iterator[bytes]]:
-        """Read a file of a volume or a snapshot, piece by piece."""
+        """Stream a file from a volume or a snapshot."""
         return self.download(f"/volumes/{path_part(name)}/file?{_query(path)}")
 
     def write_volume_file(
@@ -112,7 +116,7 @@ class SyncArchiveMethods(SyncOperations):
         *,
         version: str | None = None,
     ) -> models.UploadedFile:
-        """Create or replace a file of a volume; with `version`, only if the present file has it."""
+        """Create or replace a file in a volume. If `version` is given, the existing file must have that version."""
         answer = self.upload(f"/volumes/{path_part(name)}/file?{_query(path)}", pieces, version=version)
         return typed(answer.data, models.UploadedFile)
 
@@ -123,8 +127,8 @@ class SyncArchiveMethods(SyncOperations):
         *,
         container: str | None = None,
     ) -> AbstractContextManager[Iterator[bytes]]:
-        """Read a file or directory of a container as a tar archive, piece by piece."""
-        # `path` is also the name of a parameter here, so it is given in the query.
+        """Stream a file or directory from a container as a tar archive."""
+        # `path` clashes with the first parameter of `download`, so it is put into the query by hand.
         return self.download(f"/containers/{path_part(container_id)}/files?{_query(path)}", container=container)
 
     def write_files(

@@ -49,7 +49,7 @@ class SyncBackupMethods(SyncOperations):
         return self.list_of(f"/backup-schedules/{path_part(name)}/backups", "backups", models.StoredBackup, query)
 
     def stack_backups(self, **query: Scalar) -> Page[models.StackBackup]:
-        """List the last good backup of each stack, and the data that has none."""
+        """List each stack's last successful backup, and any data that is not backed up."""
         return self.list_of("/backups/stacks", "stacks", models.StackBackup, query)
 
     def backup_status(self, name: str) -> models.StackBackup:
@@ -85,7 +85,10 @@ class SyncBackupMethods(SyncOperations):
         return typed(self.post("/backups/run", given({"stacks": stacks})), models.RequestedBackups)
 
     def recovery_points(self, **query: Scalar) -> Page[models.RecoveryPoint]:
-        """List the recovery points in the repository, newest first, also those of deleted stacks and other clusters."""
+        """List the recovery points in the backup repository, newest first.
+
+        The list includes those of deleted stacks and of other clusters.
+        """
         return self.list_of("/backups/points", "points", models.RecoveryPoint, query)
 
     def delete_recovery_point(self, name: str, point_id: str) -> models.Done:
@@ -93,9 +96,9 @@ class SyncBackupMethods(SyncOperations):
         return typed(self.delete(f"/backups/stacks/{path_part(name)}/points/{path_part(point_id)}"), models.Done)
 
     def pin_recovery_point(self, name: str, point_id: str) -> models.Done:
-        """Keep a recovery point until it is unpinned, whatever the retention says."""
+        """Pin a recovery point, so that it is kept regardless of the retention policy."""
         return typed(self.post(f"/backups/stacks/{path_part(name)}/points/{path_part(point_id)}/pin"), models.Done)
 
     def unpin_recovery_point(self, name: str, point_id: str) -> models.Done:
-        """Let a recovery point expire like any other."""
+        """Unpin a recovery point, so that the retention policy applies to it again."""
         return typed(self.post(f"/backups/stacks/{path_part(name)}/points/{path_part(point_id)}/unpin"), models.Done)

@@ -22,16 +22,17 @@ class SyncClusterMethods(SyncOperations):
         return typed(self.get(f"/alerts/{path_part(alert_id)}"), models.Alert)
 
     def acknowledge_alert(self, alert_id: str) -> models.Done:
-        """Acknowledge an alert. It is resolved only when its cause ends, except `disk-reverted`, which is resolved
-        now.
+        """Acknowledge an alert.
+
+        An alert is resolved only when its cause ends, except for `disk-reverted`, which acknowledging resolves.
         """
         return typed(self.post(f"/alerts/{path_part(alert_id)}/acknowledge"), models.Done)
 
     def health(self) -> models.Health:
         """Get the health of the cluster.
 
-        For a user of some namespaces, only their containers, services and alerts count. If there are tenants, none
-        count without credentials.
+        For a user who is limited to some namespaces, only the containers, services and alerts there are counted. If
+        the cluster has tenants, none are counted for an unauthenticated request.
         """
         return typed(self.get("/health"), models.Health)
 
@@ -62,10 +63,10 @@ class SyncClusterMethods(SyncOperations):
         return typed(self.post("/cluster/transfer-leader", given({"node": node})), models.LeaderChanged)
 
     def correct_timestamps(self) -> models.TimestampCorrection:
-        """Set back the timestamps that a wrong clock has dated in the future.
+        """Correct stored timestamps that are in the future because a clock was wrong.
 
-        API keys and join tokens with such a creation time keep their lifetime, and so expire earlier. This cannot be
-        undone: check first that the clocks are right.
+        API keys and join tokens with such a creation time keep their lifetime, and therefore expire earlier. This
+        cannot be undone, so check first that the clocks are right.
         """
         return typed(self.post("/cluster/correct-timestamps"), models.TimestampCorrection)
 
@@ -107,11 +108,14 @@ class SyncClusterMethods(SyncOperations):
         return self.list_of("/cluster/keys", "keys", models.GossipKey, query)
 
     def install_cluster_key(self, key: str | None = None) -> models.GossipKeyChanged:
-        """Install a gossip key (32 bytes in base64) on all members, by default a new one."""
+        """Install a gossip key on all members.
+
+        The key is 32 bytes in base64. By default, a new key is generated.
+        """
         return typed(self.post("/cluster/keys", given({"key": key})), models.GossipKeyChanged)
 
     def use_cluster_key(self, fingerprint: str) -> models.GossipKeyChanged:
-        """Encrypt gossip with an installed key."""
+        """Make all members encrypt gossip with an installed key."""
         return typed(self.post(f"/cluster/keys/{path_part(fingerprint)}/use"), models.GossipKeyChanged)
 
     def remove_cluster_key(self, fingerprint: str) -> models.GossipKeyChanged:
@@ -131,5 +135,9 @@ class SyncClusterMethods(SyncOperations):
         return typed(self.post("/cluster/rotate-secrets-key"), models.GossipKeyChanged)
 
     def long_operations(self, **query: Scalar) -> Page[models.LongOperation]:
-        """List the deploys, migrations, restores, upgrades and moves in progress, and what waits for them."""
+        """List long-running operations.
+
+        These are the deploys, migrations, restores, upgrades and moves in progress, and the operations that wait for
+        them.
+        """
         return self.list_of("/operations", "operations", models.LongOperation, query)

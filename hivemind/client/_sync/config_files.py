@@ -59,9 +59,10 @@ class SyncConfigFileMethods(SyncOperations):
         allow_empty: bool | None = None,
         approve: int | None = None,
     ) -> models.NewestVersion:
-        """Update the description of a config file, or its contents, which creates a new version.
+        """Update a config file's description or contents.
 
-        Apps and jobs that do not pin a version get the new one. Identical contents change nothing.
+        New contents create a new version, which is rolled out to the apps and jobs that do not pin a version.
+        Identical contents change nothing.
         """
         body = given(
             {

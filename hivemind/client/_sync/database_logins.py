@@ -13,9 +13,15 @@ class SyncDatabaseLoginMethods(SyncOperations):
     """The operations of database logins."""
 
     def database_login(self, name: str) -> models.DatabaseLogin:
-        """Get the commands that connect a local client to an added database, and import a dump."""
+        """Get the connection details of an added database.
+
+        They include the commands that connect a local client and import a dump.
+        """
         return typed(self.get(f"/databases/{path_part(name)}/login"), models.DatabaseLogin)
 
     def database_url(self, name: str) -> models.DatabaseUrl:
-        """Reveal the URL of an added database, with the password of its server. The audit log records the request."""
+        """Reveal the URL of an added database, including its password.
+
+        The request is recorded in the audit log.
+        """
         return typed(self.get(f"/databases/{path_part(name)}/url"), models.DatabaseUrl)

@@ -63,24 +63,30 @@ class SyncDeploymentMethods(SyncOperations):
         return typed(self.post(f"/deployments/{path_part(deployment_id)}/execute"), models.Done)
 
     def rollback_deployment(self, deployment_id: str) -> models.Done:
-        """Roll a deployment back."""
+        """Roll back a deployment."""
         return typed(self.post(f"/deployments/{path_part(deployment_id)}/rollback"), models.Done)
 
     def dismiss_deployment(self, deployment_id: str) -> models.Done:
-        """Dismiss the failure of a deployment, which resolves the alert `rollout-failed`. The app is unchanged."""
+        """Dismiss the failure of a deployment.
+
+        This resolves the alert `rollout-failed`. The app is unchanged.
+        """
         return typed(self.post(f"/deployments/{path_part(deployment_id)}/dismiss"), models.Done)
 
     def promote_deployment(self, deployment_id: str, *, variant: str | None = None) -> models.Done:
-        """Continue a deployment that waits for promotion. An A/B test needs the name of the winning `variant`."""
+        """Promote a deployment that is waiting for promotion.
+
+        An A/B test requires the name of the winning `variant`.
+        """
         body = given({"variant": variant})
         return typed(self.post(f"/deployments/{path_part(deployment_id)}/promote", body), models.Done)
 
     def update_app(self, app: Spec) -> models.Updated:
-        """Replace the spec of an app. Its `update_strategy` rolls the change out.
+        """Replace an app's spec. The change is rolled out according to its `update_strategy`.
 
-        Without `image_digest`, the tag is resolved to its current digest in the registry. The running digest stays
-        in a catalogue app, if only routes of a stack's service change, and if the new digest was rolled back; see
-        `pull`.
+        Without `image_digest`, the tag is resolved to its current digest in the registry. The running digest is kept
+        in three cases: the app comes from the catalogue, only the routes of a stack's service change, or the new
+        digest was rolled back before. See `pull` to override this.
         """
         return typed(self.put(f"/apps/{path_part(name_of(app))}", app), models.Updated)
 
@@ -91,6 +97,6 @@ class SyncDeploymentMethods(SyncOperations):
     def rollback_app(
         self, name: str, *, to: int | None = None, strategy: Mapping[str, Any] | None = None
     ) -> models.Updated:
-        """Roll an app back to a revision of its history, by default to the previous one."""
+        """Roll back an app to a revision in its history, by default the previous one."""
         body = given({"to": to, "strategy": strategy})
         return typed(self.post(f"/apps/{path_part(name)}/rollback", body), models.Updated)

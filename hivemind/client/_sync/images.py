@@ -17,7 +17,7 @@ class SyncImageMethods(SyncOperations):
         return self.list_of("/images", "images", models.Image, query)
 
     def pulls(self, **query: Scalar) -> Page[models.Pull]:
-        """List the image pulls that have started, with their progress."""
+        """List the image pulls in progress."""
         return self.list_of("/images/pulls", "pulls", models.Pull, query)
 
     def pull_image(self, image: str, *, node: str | None = None, namespace: str | None = None) -> models.ImagePulled:

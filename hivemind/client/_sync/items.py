@@ -1,5 +1,5 @@
 # Made from _async by scripts/sync_client.py; change it there.
-"""The pieces or lines of a streamed answer."""
+"""An iterator over the chunks or lines of a streamed HTTP response, with safe cleanup."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ Item = TypeVar("Item")
 
 
 class SyncItems(Generic[Item]):
-    """An iterator over `items` of `answer`, to be closed before the answer. It raises what `translate` returns.
+    """Wraps `items`, an iterator over the response `answer`, and converts transport errors with `translate`.
 
-    httpx reads through nested generators, of which only the outermost can be closed. So closing first closes the answer
-    and then runs the generators to their end.
+    Close it before the response. httpx reads through nested generators, and only the outermost can be closed. Closing
+    therefore closes the response first, and then runs the generators to completion.
     """
 
     def __init__(

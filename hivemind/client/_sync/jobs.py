@@ -19,7 +19,7 @@ class SyncJobMethods(SyncOperations):
         return self.list_of("/jobs", "jobs", models.Job, query)
 
     def create_job(self, job: Spec) -> models.JobAnswer:
-        """Create a job. Without a schedule, it runs once, immediately."""
+        """Create a job. A job without a schedule runs once, immediately."""
         return typed(self.post("/jobs", job), models.JobAnswer)
 
     def job(self, name: str) -> models.JobDetail:
@@ -34,7 +34,7 @@ class SyncJobMethods(SyncOperations):
         return typed(self.put(f"/jobs/{path_part(name_of(job))}", job), models.JobAnswer)
 
     def delete_job(self, name: str) -> models.Done:
-        """Delete a job with its runs and their logs."""
+        """Delete a job, including its runs and their logs."""
         return typed(self.delete(f"/jobs/{path_part(name)}"), models.Done)
 
     def suspend_job(self, name: str) -> models.JobAnswer:
@@ -62,5 +62,5 @@ class SyncJobMethods(SyncOperations):
         return typed(self.post(f"/jobs/{path_part(job)}/runs/{path_part(run_id)}/stop"), models.Done)
 
     def delete_run(self, job: str, run_id: str) -> models.Done:
-        """Delete a finished run with its logs."""
+        """Delete a finished run and its logs."""
         return typed(self.delete(f"/jobs/{path_part(job)}/runs/{path_part(run_id)}"), models.Done)

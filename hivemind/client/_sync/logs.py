@@ -1,5 +1,5 @@
 # Made from _async by scripts/sync_client.py; change it there.
-"""What containers wrote: at once, or line by line as it is written."""
+"""Client methods that fetch container logs, or follow them line by line."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from hivemind.client.address import path_part
 
 
 class SyncLogMethods(SyncOperations):
-    """The logs of a container, of an app, of a stack, and of a run of a job.
+    """The client methods for the logs of a container, an app, a stack, or a job's run.
 
-    Logs of several containers have the name of its container in each line. `tail` is the number of last lines, by
-    default all; `since` and `until` are RFC 3339 times or unix seconds. `container` is the name of an init container or
-    a sidecar; by default the main container.
+    When a log covers several containers, each line names its container. `tail` limits the output to the last N lines;
+    the default is all. `since` and `until` are RFC 3339 times or Unix seconds. `container` selects an init container or
+    a sidecar instead of the main container.
     """
 
     def logs(
@@ -28,14 +28,14 @@ class SyncLogMethods(SyncOperations):
         container: str | None = None,
         grep: str | None = None,
     ) -> str:
-        """Get the logs of a container: only the lines with the text `grep`, if it is set."""
+        """Get the logs of a container. If `grep` is set, return only the lines that contain it."""
         path = f"/containers/{path_part(container_id)}/logs"
         return str((self.get(path, tail=tail, since=since, until=until, container=container, grep=grep))["logs"])
 
     def follow_logs(
         self, container_id: str, *, tail: int | None = None, since: str | None = None, container: str | None = None
     ) -> AbstractContextManager[Iterator[str]]:
-        """Stream the lines of a container."""
+        """Stream the log lines of a container."""
         return self.lines(
             f"/containers/{path_part(container_id)}/logs", follow=True, tail=tail, since=since, container=container
         )
@@ -51,8 +51,10 @@ class SyncLogMethods(SyncOperations):
         grep: str | None = None,
         previous: bool | None = None,
     ) -> str:
-        """Get the logs of all replicas of an app: only the lines with the text `grep`, and with `previous` also those
-        of removed replicas."""
+        """Get the logs of all replicas of an app.
+
+        If `grep` is set, return only the lines that contain it. `previous` includes removed replicas.
+        """
         path = f"/apps/{path_part(name)}/logs"
         answer = self.get(path, tail=tail, since=since, until=until, container=container, grep=grep, previous=previous)
         return str(answer["logs"])
@@ -60,7 +62,7 @@ class SyncLogMethods(SyncOperations):
     def follow_app_logs(
         self, name: str, *, tail: int | None = None, since: str | None = None, container: str | None = None
     ) -> AbstractContextManager[Iterator[str]]:
-        """Stream the lines of all replicas of an app, later ones included."""
+        """Stream the log lines of all replicas of an app, including replicas that start later."""
         return self.lines(f"/apps/{path_part(name)}/logs", follow=True, tail=tail, since=since, container=container)
 
     def stack_logs(
@@ -72,19 +74,19 @@ class SyncLogMethods(SyncOperations):
     def follow_stack_logs(
         self, name: str, *, tail: int | None = None, since: str | None = None
     ) -> AbstractContextManager[Iterator[str]]:
-        """Stream the lines of all apps of a stack, later ones included."""
+        """Stream the log lines of all apps of a stack, including containers that start later."""
         return self.lines(f"/stacks/{path_part(name)}/logs", follow=True, tail=tail, since=since)
 
     def run_logs(self, job: str, run_id: str, *, tail: int | None = None, container: str | None = None) -> str:
-        """Get the logs of all containers of a run."""
-        return str((self.get(_run_logs(job, run_id), tail=tail, container=container))["logs"])
+        """Get the logs of all containers of a job's run."""
+        return str((self.get(_make_run_logs_path(job, run_id), tail=tail, container=container))["logs"])
 
     def follow_run_logs(
         self, job: str, run_id: str, *, tail: int | None = None, container: str | None = None
     ) -> AbstractContextManager[Iterator[str]]:
-        """Stream the lines of all containers of a run, later ones included, until the run is finished."""
-        return self.lines(_run_logs(job, run_id), follow=True, tail=tail, container=container)
+        """Stream the log lines of all containers of a job's run, including later ones, until the run finishes."""
+        return self.lines(_make_run_logs_path(job, run_id), follow=True, tail=tail, container=container)
 
 
-def _run_logs(job: str, run_id: str) -> str:
+def _make_run_logs_path(job: str, run_id: str) -> str:
     return f"/jobs/{path_part(job)}/runs/{path_part(run_id)}/logs"

@@ -24,9 +24,10 @@ class SyncManifestMethods(SyncOperations):
         atomic: bool | None = None,
         timeout: float | None = None,
     ) -> models.Manifests:
-        """Create or update the apps, jobs, volumes, secrets and config files that Kubernetes manifests describe.
+        """Apply Kubernetes manifests.
 
-        All objects change together, or none does. Updates of apps then proceed by their strategies.
+        Creates or updates the apps, jobs, volumes, secrets and config files that they describe, in one atomic
+        change. Each app is then rolled out according to its update strategy.
         """
         body = given(
             {

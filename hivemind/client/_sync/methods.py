@@ -1,8 +1,8 @@
 # Made from _async by scripts/sync_client.py; change it there.
-"""All methods of the client.
+"""Combines all API methods of the client into one class.
 
-Lists take `limit`, `offset`, `sort`, `order`, and any scalar field as a filter. All methods raise as `request` does,
-and UnexpectedAnswer if the server's answer does not fit its model.
+List methods accept `limit`, `offset`, `sort`, `order`, and any scalar field as a filter. All methods raise the same
+errors as `request`, and UnexpectedAnswer if the response does not match its expected type.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from hivemind.client.specs import Spec
 
 
 class SyncMethods(SyncNounMethods, SyncLogMethods, SyncArchiveMethods):
-    """The generated methods, and those whose answer has another form."""
+    """All API methods: the generated ones, plus hand-written ones for responses that need special handling."""
 
     def login(self, username: str, password: str, *, code: str | None = None) -> models.Login:
-        """Log in, with a `code` if the user has a second factor. The client uses the new token from then on."""
+        """Log in, and use the new token for later requests. Pass `code` if the user has two-factor authentication."""
         body = {"username": username, "password": password} | ({"code": code} if code else {})
         answer = typed(self.post("/auth/login", body), models.Login)
         self.credentials = Token(answer.token)
@@ -36,14 +36,14 @@ class SyncMethods(SyncNounMethods, SyncLogMethods, SyncArchiveMethods):
         return typed(self.post("/deploy?dry_run=true", app), models.DryRun)
 
     def app_spec(self, name: str) -> dict[str, Any]:
-        """Get the present spec of an app, to change it and give it to `update_app`.
+        """Get an app's current spec, so that it can be modified and passed to `update_app`.
 
-        Settings that this client does not know stay as they are.
+        Settings that this client version does not know are preserved.
         """
         path = f"/apps/{path_part(name)}"
         spec: dict[str, Any] = (self.get(f"{path}/history", limit=1))["revisions"][0]["spec"]
         if spec.get("mode") != "global":
-            # Scaling makes no revision.
+            # Scaling does not create a revision, so read the current replica count separately.
             spec["replicas"] = (self.get(path))["replicas"]
         return spec
 
@@ -53,19 +53,19 @@ class SyncMethods(SyncNounMethods, SyncLogMethods, SyncArchiveMethods):
         *,
         atomic: bool = False,
     ) -> list[models.OperationResult]:
-        """Perform several operations in order and get the result of each.
+        """Run several operations in order, and return the result of each.
 
-        With `atomic`, which needs changes only, all of them succeed or none is done.
+        With `atomic`, either all succeed or none is applied. All operations must then be writes.
         """
         data = self.post("/batch", {"operations": operations, "atomic": atomic})
         return typed(data["results"], list[models.OperationResult])
 
     def join_token(self) -> str:
-        """Get the token with which a new node joins."""
+        """Get the token that a new node needs to join the cluster."""
         return str((self.get("/cluster/token"))["token"])
 
     def metrics(self) -> str:
-        """Get the metrics of the asked node in Prometheus' text format."""
+        """Get the metrics of the contacted node in the Prometheus text format."""
         return self.text("/metrics")
 
     def remembered_events(
@@ -77,7 +77,10 @@ class SyncMethods(SyncNounMethods, SyncLogMethods, SyncArchiveMethods):
         limit: int | None = None,
         offset: int | None = None,
     ) -> Page[models.RememberedEvent]:
-        """List past events, oldest first: by default the newest of them. `events` continues from the last one."""
+        """List past events, oldest first. By default, the page contains the most recent events.
+
+        To keep receiving events, pass the last event's ID to `events`.
+        """
         filters = {"types": ",".join(types) or None, "resources": ",".join(resources) or None, "since": since}
         query = {**filters, "limit": limit, "offset": offset}
         return self.list_of("/events", "events", models.RememberedEvent, query)

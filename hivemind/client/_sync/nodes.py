@@ -25,11 +25,18 @@ class SyncNodeMethods(SyncOperations):
         return typed(self.get(f"/nodes/{path_part(node_id)}"), models.NodeDetail)
 
     def remove_node(self, node_id: str, *, force: bool = False) -> models.Done:
-        """Remove a node from the cluster. With `force`, even if it has containers or writes replicated volumes."""
+        """Remove a node from the cluster.
+
+        With `force`, the node is removed even if it has containers or is the writer of replicated volumes.
+        """
         return typed(self.delete(f"/nodes/{path_part(node_id)}", force=force), models.Done)
 
     def lock_out_node(self, node_id: str, *, force: bool | None = None) -> models.Done:
-        """Remove a node if it is still a member, and rotate the join token and the keys it knows. All sessions end."""
+        """Remove a node and rotate the credentials that it knows.
+
+        The node may already have been removed. The join token and the keys for gossip, secrets and logins are
+        rotated, which ends all sessions.
+        """
         body = given({"force": force})
         return typed(self.post(f"/nodes/{path_part(node_id)}/lock-out", body), models.Done)
 
@@ -58,7 +65,10 @@ class SyncNodeMethods(SyncOperations):
         return typed(self.patch(f"/nodes/{path_part(node_id)}/labels", body), models.Done)
 
     def leave(self, node_id: str) -> models.Done:
-        """Make a node leave the cluster. Its containers and replicated volumes move, and its daemon stops."""
+        """Drain a node and make it leave the cluster.
+
+        Its containers and replicated volumes move to other nodes, and then its daemon stops.
+        """
         return typed(self.post(f"/nodes/{path_part(node_id)}/leave"), models.Done)
 
     def overlay(self) -> models.Overlay:
@@ -82,8 +92,9 @@ class SyncNodeMethods(SyncOperations):
         dry_run: bool | None = None,
         timeout: str | int | float | None = None,
     ) -> models.RebootPlan:
-        """Start a rolling reboot, which drains, reboots and activates one node at a time. A refusal lists all
-        reasons.
+        """Start a rolling reboot, which drains, reboots and reactivates one node at a time.
+
+        If the reboot is rejected, the error lists all the reasons.
         """
         body = given({"nodes": nodes, "all": all, "accept_gap": accept_gap, "dry_run": dry_run, "timeout": timeout})
         return typed(self.post("/cluster/reboot", body), models.RebootPlan)
@@ -93,9 +104,9 @@ class SyncNodeMethods(SyncOperations):
         return typed(self.get("/cluster/reboot"), models.RebootState)
 
     def cancel_reboot(self) -> models.RebootState:
-        """Cancel the rolling reboot and its drain.
+        """Cancel the rolling reboot and the drain that it started.
 
-        The cluster still waits for a machine that was already told to reboot, unless the request is repeated. After
-        a failed reboot, this resolves its alert.
+        The cluster keeps waiting for a machine that is already rebooting, unless you cancel a second time. After a
+        failed reboot, cancelling resolves the alert.
         """
         return typed(self.post("/cluster/reboot/cancel"), models.RebootState)

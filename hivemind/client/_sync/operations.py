@@ -1,5 +1,5 @@
 # Made from _async by scripts/sync_client.py; change it there.
-"""The base of the methods of each noun."""
+"""The base class of the client's typed methods for each resource type."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ T = TypeVar("T")
 
 
 class SyncOperations(SyncTransport):
-    """Typed lists."""
+    """Extends the transport with `list_of`, which fetches one page of a list as typed objects."""
 
     def list_of(self, path: str, key: str, kind: type[T], query: Mapping[str, Scalar]) -> Page[T]:
-        # Not by `get`, because a filter may be called `path`.
+        # `get` cannot be used, because a filter may be named `path`.
         return page_of((self.request("GET", path, params=query)).data, key, kind)
 
 
 def given(body: Mapping[str, Any]) -> dict[str, Any]:
-    """`body` without the values that are None."""
+    """Return `body` without the entries whose value is None."""
     return {key: value for key, value in body.items() if value is not None}

@@ -1,5 +1,5 @@
 # Made from _async by scripts/sync_client.py; change it there.
-"""The output of containers as a stream."""
+"""Iterators over a container's stdout and stderr, as streamed by the API."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hivemind.client.multiplexed import CONTENT_TYPE, Demultiplexer, LogCursor, 
 
 
 class SyncPieces(Protocol):
-    """The pieces of a streamed answer, to be closed before the answer."""
+    """An iterator over the chunks of a streamed response. It must be closed before the response."""
 
     def __iter__(self) -> Iterator[bytes]: ...
 
@@ -27,13 +27,16 @@ class SyncPieces(Protocol):
 
 
 RequestLog = Callable[[Mapping[str, str]], AbstractContextManager[tuple[Mapping[str, str], SyncPieces]]]
-"""Requests a log from the current server with the given headers, and yields the response's headers and pieces."""
+"""A function that requests a log from the current server with extra headers.
+
+It returns a context manager that yields the response's headers and chunks.
+"""
 
 
 class SyncOutput:
-    """An iterator over pieces of stdout and stderr, to be closed before the answer.
+    """An iterator over the stdout and stderr chunks of one response. It must be closed before the response.
 
-    Older nodes do not separate the two: there, all output is stdout.
+    Older nodes do not separate the two streams, so all their output appears as stdout.
     """
 
     def __init__(self, content_type: str, chunks: SyncPieces) -> None:
@@ -66,7 +69,7 @@ class SyncOutput:
 
 
 class SyncLog:
-    """An iterator over a log, between `open` and its closing. A followed log is resumed where it broke off."""
+    """An iterator over a log's chunks, which resumes a followed log after a disconnect. Call `open` first."""
 
     _output: SyncOutput
 
@@ -82,7 +85,7 @@ class SyncLog:
         self._has_progressed = True
 
     def open(self) -> None:
-        """Request the rest of the log. Raises ApiError and ServerUnreachable."""
+        """Request the log from the current position, with retries. Raises ApiError or ServerUnreachable."""
         headers = {"Accept": f"{CONTENT_TYPE}, */*;q=0.5", **self._cursor.begin_stream()}
         with self._retries as retries:
             while True:
@@ -126,7 +129,7 @@ class SyncLog:
 
 
 class SyncOutputLines:
-    """The lines of an output, of both streams."""
+    """An iterator over the text lines of a container's output, with stdout and stderr combined."""
 
     def __init__(self, output: Iterator[Piece]) -> None:
         self._output = output

@@ -14,9 +14,11 @@ class SyncPreviewMethods(SyncOperations):
     """The operations of previews."""
 
     def previews(self, name: str, **query: Scalar) -> Page[models.Preview]:
-        """List the previews of a stack's pull requests, newest first. Ended ones are listed for 30 days."""
+        """List the preview environments of a stack's pull requests, newest first. Ended previews are listed for 30
+        days.
+        """
         return self.list_of(f"/stacks/{path_part(name)}/previews", "previews", models.Preview, query)
 
     def end_preview(self, name: str, number: str) -> models.Done:
-        """End a preview, and delete its objects with their data. The pull request's next commit starts it again."""
+        """End a preview environment, and delete its objects and data. The pull request's next commit recreates it."""
         return typed(self.delete(f"/stacks/{path_part(name)}/previews/{path_part(number)}"), models.Done)

@@ -1,5 +1,5 @@
 # Made from _async by scripts/sync_client.py; change it there.
-"""Requests whose answers are read at once, with their repetitions. Subclasses send them."""
+"""The client's basic request methods, with retries. Subclasses provide the HTTP transport."""
 
 from __future__ import annotations
 
@@ -28,20 +28,22 @@ CONNECT_TIMEOUT_S = 5.0
 
 
 class SyncRequests(SyncFailover):
-    """Sends requests to one of `servers`, and to the next one when that fails. Paths are relative to ``/api``
-    and may have a query, to which parameters are added.
+    """Sends API requests to one of `servers`, and fails over to the next server on errors.
 
-    A write carries an Idempotency-Key, so that a repeated request takes effect once, at another node, too. A stale
-    response is returned only if no other server is up to date.
+    Paths are relative to ``/api``. They may include a query, to which parameters are appended.
+
+    A write carries an Idempotency-Key, so that a retry takes effect only once, even on another node. A stale response
+    is returned only if no other server is up to date.
 
     Args:
-        servers: URLs of nodes, such as http://127.0.0.1:4483.
-        ca: the cluster's CA certificate in PEM, from `hivemind admin ca` or `fetch_ca`. The client then uses TLS with
-            all servers, also those with ``http://``, and accepts only nodes of this cluster, under any name.
-        namespace: of bare names, and of new rows. A call may name another one: ``client.app("shop/web")``.
-        retry_for_s: how long after its first failure a request is repeated; 0 disables repetition.
-        timeout_s: the time limit of an answer.
-        continuity: makes requests wait through outages and rate limits, as the command line does.
+        servers: node URLs, such as http://127.0.0.1:4483.
+        ca: the cluster's CA certificate in PEM, from `hivemind admin ca` or `fetch_ca`. The client then uses TLS even
+            for ``http://`` servers, and accepts only this cluster's nodes, under any host name.
+        namespace: the namespace for unqualified names and new resources. A call may name another:
+            ``client.app("shop/web")``.
+        retry_for_s: how long to keep retrying a request after its first failure. 0 disables retries.
+        timeout_s: how long to wait for a response.
+        continuity: makes requests wait out outages and rate limits, as the CLI does.
     """
 
     def __init__(
@@ -70,21 +72,22 @@ class SyncRequests(SyncFailover):
         headers: Mapping[str, str] = {},
         timeout_s: float | None = None,
     ) -> Response:
-        """Send a request and return its answer. `timeout_s` replaces the client's time limit, for answers that wait
-        (``?wait=``).
+        """Send a request and return the response.
+
+        `timeout_s` overrides the client's timeout, for long-polling requests (``?wait=``).
 
         Raises:
-            ApiError: the API answered with an error.
-            ServerUnreachable: no server answered.
+            ApiError: the API returned an error.
+            ServerUnreachable: no server responded.
         """
         return response_of(self._answered(method, path, body, params, headers, timeout_s))
 
     def text(self, path: str, **params: Scalar) -> str:
-        """Get an answer that is text. Raises as `request`."""
+        """GET a plain-text response. Raises the same errors as `request`."""
         return self.raw("GET", path, params=params)
 
     def raw(self, method: str, path: str, *, body: Any = None, params: Mapping[str, Scalar] = {}) -> str:
-        """Send a request and return the undecoded body of the answer. Raises as `request`."""
+        """Send a request and return the response body as unparsed text. Raises the same errors as `request`."""
         return (self._answered(method, path, body, params, {}, None)).text
 
     def get(self, path: str, **params: Scalar) -> Any:
@@ -94,7 +97,7 @@ class SyncRequests(SyncFailover):
         return (self.request("POST", path, body=body)).data
 
     def post_and_wait(self, path: str, body: Any = None) -> Any:
-        """Post a request that may take hours, whatever the client's time limit is."""
+        """POST a request that may take hours, overriding the client's timeout."""
         return (self.request("POST", path, body=body, timeout_s=7 * 86400.0)).data
 
     def put(self, path: str, body: Any = None) -> Any:
@@ -108,11 +111,13 @@ class SyncRequests(SyncFailover):
 
     @contextmanager
     def output(self, path: str, **params: Scalar) -> Iterator[Iterator[Piece]]:
-        """Stream the output of containers from the `path` of a log. A followed log is resumed at another server.
+        """Stream container output from the log endpoint `path`.
 
-        Raises as `request`, also from the iterator.
+        An interrupted followed log resumes on another server.
+
+        This method and the iterator raise the same errors as `request`.
         """
-        # Imported here, as most commands read no log.
+        # Imported lazily, because most commands read no log.
         from hivemind.client._sync.output import SyncLog
 
         with closing(SyncLog(self, lambda headers: self._pieces(path, params, headers))) as log:
@@ -157,4 +162,4 @@ class SyncRequests(SyncFailover):
     def _pieces(
         self, path: str, params: Mapping[str, Scalar], headers: Mapping[str, str]
     ) -> AbstractContextManager[tuple[Mapping[str, str], SyncPieces]]:
-        """The headers and the pieces of a streamed answer. Raises as `request`."""
+        """Open a streamed GET request, and yield its headers and chunks. Raises the same errors as `request`."""

@@ -38,9 +38,10 @@ class SyncRestoreMethods(SyncOperations):
         images: Mapping[str, str] | None = None,
         pull: bool | None = None,
     ) -> models.RestoreStarted:
-        """Restore the specs, secrets and data of a stack or namespace from a recovery point. It need not exist.
+        """Restore the specs, secrets and data of a stack or namespace from a recovery point.
 
-        The stack keeps serving while the data is fetched. It is then stopped, replaced atomically, and started.
+        The stack does not have to exist. If it does, it keeps serving while the data is fetched. It is then stopped,
+        replaced atomically, and started.
         """
         body = given(
             {

@@ -1,5 +1,5 @@
 # Made from _async by scripts/sync_client.py; change it there.
-"""Carries a request or a stream over failures: pauses, and moves it to a node that is up to date."""
+"""Retry failed API requests and streams, with backoff and failover to a node that is up to date."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from hivemind.client.failover import Attempts, Failure, Servers, failure_of
 
 _PROBE_TIMEOUT_S = 2.0
 _OUTAGE_PAUSE_S = 1.0
-_QUIET_S = 2.0
+_OUTAGE_REPORT_DELAY_S = 2.0
 """Shorter outages are not reported to the user."""
 
 
 class SyncFailover(ABC):
-    """The part of a client that chooses its server."""
+    """The base class that tracks which server a client uses, and switches to another on failure."""
 
     def __init__(self, urls: Sequence[str], retry_for_s: float, continuity: Continuity | None) -> None:
         self._servers = Servers(urls)
@@ -37,7 +37,7 @@ class SyncFailover(ABC):
         return self._servers.current
 
     def _move_to_current(self, server: str) -> bool:
-        """Leave `server` for a node that has a leader. Returns False, and stays, if there is none."""
+        """Switch from `server` to a node that has a leader. Return False, without switching, if there is none."""
         if server != self._servers.current:
             return True
         began_s = time.monotonic()
@@ -50,7 +50,7 @@ class SyncFailover(ABC):
                     self.continuity.report(f"note: {server} is unavailable; using {other}")
                 self._servers.move_to(other)
                 return True
-        # Machines that are off take long to probe, which must not slow down every read during an outage.
+        # Probing powered-off machines is slow, so limit the probe rate to avoid delaying every read in an outage.
         self._next_probe_s = 2 * time.monotonic() - began_s
         return False
 
@@ -63,7 +63,7 @@ class SyncFailover(ABC):
         return answer.status_code == 200 and not is_stale(answer.headers)
 
     def _attempts(self) -> Attempts:
-        # Imported here, as most requests are answered at once.
+        # Imported lazily, because most requests need no retry.
         from random import Random
 
         return Attempts(len(self._servers.urls), self._retry_for_s, Random())
@@ -76,15 +76,15 @@ class SyncFailover(ABC):
 
     @abstractmethod
     def _pause(self, seconds: float) -> None:
-        """Wait before a repetition."""
+        """Sleep before a retry."""
 
 
 class SyncRetries:
-    """The attempts of one request, or of one reconnection of a stream, in a ``with`` statement.
+    """The retry state of one request, or of one stream reconnection. Use it in a ``with`` statement.
 
     Args:
-        is_long: whether the request waits for work that takes long, so that a broken connection counts as an outage.
-        is_resuming: whether a stream has worked before, so that every retryable status counts as an outage.
+        is_long: whether the request waits for slow work. If so, a broken connection counts as an outage to wait out.
+        is_resuming: whether the stream has worked before. If so, every retryable status counts as an outage.
     """
 
     def __init__(self, client: SyncFailover, *, is_long: bool = False, is_resuming: bool = False) -> None:
@@ -113,12 +113,12 @@ class SyncRetries:
     def accept(
         self, server: str, headers: Mapping[str, str], *, is_read: bool = True, may_be_stale: bool = False
     ) -> bool:
-        """Return whether to use a successful response. If not, the request can be repeated at once.
+        """Return whether a successful response is fresh enough to use. If not, the caller can retry immediately.
 
-        `may_be_stale`: whether a stale response is better than waiting, as with logs.
+        Set `may_be_stale` if a stale response is better than waiting, as it is for logs.
 
         Raises:
-            ServerUnreachable: the command needs current state, and no node had it for `OUTAGE_S`.
+            ServerUnreachable: the command needs up-to-date state, and no node had it within `OUTAGE_S`.
         """
         index = read_index(headers)
         is_older = self._is_patient and index is not None and index < self._least_index
@@ -136,7 +136,7 @@ class SyncRetries:
         return True
 
     def recover(self, server: str, error: ApiError | ServerUnreachable) -> None:
-        """Return when the request should be repeated. Otherwise raises `error`."""
+        """Wait or fail over so that the request can be retried. Raise `error` if it should not be retried."""
         if not self._prepare_retry(server, error):
             raise error
 
@@ -171,7 +171,7 @@ class SyncRetries:
         return True
 
     def _leave_stale(self, server: str) -> bool:
-        """Move to a current node, but only once from each server, so that nodes cannot pass a request around."""
+        """Switch to an up-to-date node, at most once per server, so that a request cannot loop between nodes."""
         is_first = server not in self._left
         self._left.add(server)
         return is_first and self._client._move_to_current(server)
@@ -185,14 +185,14 @@ class SyncRetries:
         return True
 
     def _wait(self, pause_s: float, remark: str) -> bool:
-        """Pause, unless that would take the request beyond `OUTAGE_S`."""
+        """Sleep and return True, or return False if the request's total wait would exceed `OUTAGE_S`."""
         now_s = time.monotonic()
         if self._failed_at_s is None:
             self._failed_at_s = now_s
         self._paused_s = max(self._paused_s, now_s - self._failed_at_s) + pause_s
         if self._paused_s > OUTAGE_S:
             return False
-        if self._paused_s > _QUIET_S and not self._has_reported and self._continuity is not None:
+        if self._paused_s > _OUTAGE_REPORT_DELAY_S and not self._has_reported and self._continuity is not None:
             self._has_reported = True
             self._continuity.report(remark)
         self._client._pause(pause_s)

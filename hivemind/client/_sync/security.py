@@ -15,8 +15,9 @@ class SyncSecurityMethods(SyncOperations):
     """The operations of security."""
 
     def scan_image(self, image: str, *, namespace: str | None = None) -> models.Scan:
-        """Scan an image for vulnerabilities. The first scan of an image takes some seconds, or minutes if it is
-        large.
+        """Scan an image for vulnerabilities.
+
+        The first scan of an image takes a few seconds, or minutes if the image is large.
         """
         body = given({"image": image, "namespace": namespace})
         return typed(self.post("/security/scan", body), models.Scan)

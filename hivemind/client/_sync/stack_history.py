@@ -22,7 +22,7 @@ class SyncStackHistoryMethods(SyncOperations):
         return typed(self.get(f"/stacks/{path_part(name)}/history/{path_part(entry)}"), models.StackHistoryEntry)
 
     def stack_history_log(self, name: str, entry: str, *, offset: int | None = None) -> models.StackHistoryLog:
-        """Get a part of the log of an entry, from the clone and the build to the result."""
+        """Get a chunk of a history entry's log, which covers the git clone, the build and the result."""
         return typed(
             self.get(f"/stacks/{path_part(name)}/history/{path_part(entry)}/log", offset=offset),
             models.StackHistoryLog,

@@ -28,8 +28,8 @@ class SyncStackRunMethods(SyncOperations):
     ) -> models.OneOff:
         """Prepare a one-off container of a service from a compose project, as `docker compose run` does.
 
-        The services that it depends on are created, updated or started. The deployed service stays as it is, and so
-        do the stack's stored files and its history. The stack need not exist yet.
+        The services that it depends on are created, updated or started. The deployed service itself, the stack's
+        stored files and its history are unchanged. The stack need not exist yet.
         """
         body = given(
             {

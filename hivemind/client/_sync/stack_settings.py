@@ -29,10 +29,11 @@ class SyncStackSettingMethods(SyncOperations):
         dry_run: bool | None = None,
         timeout: float | None = None,
     ) -> models.Stack:
-        """Change the settings of a stack, which every later deploy keeps, and deploy them atomically.
+        """Update the settings of a stack, and deploy the change atomically.
 
-        The deploy has the running source and images. A stack that does not exist yet gets them with its first
-        deploy. Build settings are only stored, for the next build.
+        Settings persist across all later deploys. This deploy reuses the running source and images. If the stack
+        does not exist yet, its first deploy applies the settings. Build settings are only stored, and take effect
+        with the next build.
         """
         body = given(
             {"variables": variables, "services": services, "build": build, "dry_run": dry_run, "timeout": timeout}
@@ -40,5 +41,5 @@ class SyncStackSettingMethods(SyncOperations):
         return typed(self.patch(f"/stacks/{path_part(name)}/settings", body), models.Stack)
 
     def stack_variables(self, name: str) -> models.StackVariables:
-        """Get the stack variables to apply to the files before a deploy; none for an unknown stack."""
+        """Get the variables to interpolate into a stack's files before a deploy. An unknown stack has none."""
         return typed(self.get(f"/stacks/{path_part(name)}/variables"), models.StackVariables)

@@ -17,7 +17,8 @@ class SyncStackUndoMethods(SyncOperations):
     ) -> models.StackUndo:
         """Undo the last change of a stack's code or settings, without a build.
 
-        Added databases and their passwords, volumes, domains and guards stay as they are.
+        Databases added with `hivemind database add`, their passwords, volumes, domains and route guards are not
+        rolled back.
         """
         body = given({"deploy": deploy, "dry_run": dry_run, "timeout": timeout})
         return typed(self.post(f"/stacks/{path_part(name)}/undo", body), models.StackUndo)

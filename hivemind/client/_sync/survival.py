@@ -13,7 +13,7 @@ class SyncSurvivalMethods(SyncOperations):
     """The operations of survival."""
 
     def stack_survival(self, name: str) -> models.Survival:
-        """Get the impact on a stack of the failure of each machine that has its replicas or its data."""
+        """Get how a stack would be affected by the failure of each machine that holds its replicas or data."""
         return typed(self.get(f"/stacks/{path_part(name)}/survival"), models.Survival)
 
     def node_survival(self, node_id: str) -> models.Survival:

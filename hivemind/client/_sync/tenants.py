@@ -84,7 +84,10 @@ class SyncTenantMethods(SyncOperations):
         return typed(self.delete(f"/tenants/{path_part(tenant_id)}", cascade=cascade, volumes=volumes), models.Done)
 
     def add_namespace(self, tenant_id: str, namespace: str, *, move: bool | None = None) -> models.TenantNamespace:
-        """Add a namespace to a tenant. Its owner may add namespaces that nothing uses or refers to, an admin any."""
+        """Add a namespace to a tenant.
+
+        The tenant's owner may only add a namespace that nothing uses or refers to. An admin may add any namespace.
+        """
         body = given({"namespace": namespace, "move": move})
         return typed(self.post(f"/tenants/{path_part(tenant_id)}/namespaces", body), models.TenantNamespace)
 
@@ -105,7 +108,10 @@ class SyncTenantMethods(SyncOperations):
         max_containers: int | None = None,
         max_services: int | None = None,
     ) -> models.TenantMessage:
-        """Update the quotas of a tenant. Omitted ones are unchanged, and null removes one. Running containers stay."""
+        """Update the quotas of a tenant.
+
+        Omitted quotas are unchanged, and null removes a quota. Running containers are not affected.
+        """
         body = given(
             {
                 "cpu_limit": cpu_limit,
@@ -122,17 +128,17 @@ class SyncTenantMethods(SyncOperations):
         return typed(self.get(f"/tenants/{path_part(tenant_id)}/usage"), models.TenantUsage)
 
     def suspend_tenant(self, tenant_id: str) -> models.TenantMessage:
-        """Stop the containers of a tenant. Specs and data stay, and nothing new can be created."""
+        """Suspend a tenant, which stops its containers. Specs and data are kept, and nothing new can be created."""
         return typed(self.post(f"/tenants/{path_part(tenant_id)}/suspend"), models.TenantMessage)
 
     def resume_tenant(self, tenant_id: str) -> models.TenantMessage:
-        """Start the containers of a suspended tenant again."""
+        """Resume a suspended tenant, which starts its containers again."""
         return typed(self.post(f"/tenants/{path_part(tenant_id)}/resume"), models.TenantMessage)
 
     def set_member(
         self, tenant_id: str, username: str, *, role: str | None = None, password: str | None = None
     ) -> models.TenantMessage:
-        """Give a user a role in a tenant, or create a user for it."""
+        """Give a user a role in a tenant, optionally creating the user."""
         body = given({"username": username, "role": role, "password": password})
         return typed(self.post(f"/tenants/{path_part(tenant_id)}/members", body), models.TenantMessage)
 

@@ -1,5 +1,5 @@
 # Made from _async by scripts/sync_client.py; change it there.
-"""Requests and streams over httpx2."""
+"""The client's HTTP transport, which sends requests and streams with httpx2."""
 
 from __future__ import annotations
 
@@ -29,12 +29,15 @@ from hivemind.client.sse import ClientEvent, Lines
 from hivemind.client.trust import trusted_by_clients_of
 
 SILENCE_S = 20.0
-"""After this time without data, the server of a stream counts as lost. It sends a heartbeat every 15 s."""
+"""A stream's server counts as lost after this long without data. Servers send a heartbeat every 15 s."""
 _EVENTS = "/stream/events"
 
 
 class SyncTransport(SyncRequests):
-    """Adds streams. `transport` replaces the network, for tests."""
+    """Implements requests over httpx2, and adds streaming methods.
+
+    Tests pass `transport` to replace the network.
+    """
 
     def __init__(
         self,
@@ -78,34 +81,35 @@ class SyncTransport(SyncRequests):
         try:
             return self._http.request(method, url, content=content, headers=headers, timeout=timeout)
         except httpx2.TransportError as error:
-            raise _unreachable(server, error, pinned=self._ca is not None) from error
+            raise _make_unreachable_error(server, error, pinned=self._ca is not None) from error
 
     def _pause(self, seconds: float) -> None:
         sleep(seconds)
 
     @contextmanager
     def download(self, path: str, **params: Scalar) -> Iterator[Iterator[bytes]]:
-        """Stream the bytes of an answer of any length. Raises as `request`, also from the iterator."""
+        """Stream a response body of any size. This method and the iterator raise the same errors as `request`."""
         with self._pieces(path, params, {}) as (_, pieces):
             yield pieces
 
     @contextmanager
     def exchange(self, path: str, pieces: Iterator[bytes], **params: Scalar) -> Iterator[Iterator[bytes]]:
-        """POST a body of any length, and stream the answer. Nothing is repeated, as `pieces` can be read only once.
+        """POST a streamed body, and stream the response.
 
-        Raises as `request`, also from the iterator.
+        The request is never retried, because `pieces` can be read only once. This method and the iterator raise the
+        same errors as `request`.
         """
         headers = {"Content-Type": "application/octet-stream"}
         with (
             self._stream("POST", path, params, headers, pieces) as answer,
-            closing(SyncItems(answer, answer.iter_bytes(), partial(_unreachable, self.server))) as response,
+            closing(SyncItems(answer, answer.iter_bytes(), partial(_make_unreachable_error, self.server))) as response,
         ):
             yield response
 
     def upload(self, path: str, pieces: Iterator[bytes], **params: Scalar) -> Response:
-        """PUT a body of any length. A failed request is not repeated, as `pieces` can be read only once.
+        """PUT a streamed body of any size.
 
-        Raises as `request`.
+        The request is never retried, because `pieces` can be read only once. Raises the same errors as `request`.
         """
         headers = {"Content-Type": "application/octet-stream"}
         with self._stream("PUT", path, params, headers, pieces) as answer:
@@ -114,7 +118,7 @@ class SyncTransport(SyncRequests):
 
     @contextmanager
     def lines(self, path: str, **params: Scalar) -> Iterator[Iterator[str]]:
-        """Stream the lines of a log that is followed (``logs?follow=true``). Raises as `request`."""
+        """Stream the lines of a followed log (``logs?follow=true``). Raises the same errors as `request`."""
         with self.output(path, **params) as output:
             yield SyncOutputLines(output)
 
@@ -123,7 +127,7 @@ class SyncTransport(SyncRequests):
         self, path: str, params: Mapping[str, Scalar], headers: Mapping[str, str]
     ) -> Iterator[tuple[Mapping[str, str], SyncPieces]]:
         has_heartbeats = path == _EVENTS or (bool(params.get("follow")) and "Accept" in headers)
-        translate = partial(_unreachable, self.server)
+        translate = partial(_make_unreachable_error, self.server)
         with (
             self._stream("GET", path, params, headers, silence_s=SILENCE_S if has_heartbeats else None) as answer,
             closing(SyncItems(answer, answer.iter_bytes(), translate)) as pieces,
@@ -150,22 +154,22 @@ class SyncTransport(SyncRequests):
         headers = {**self._headers(), **headers}
         try:
             with self._http.stream(method, url, content=content, headers=headers, timeout=timeout) as answer:
-                _refuse_errors(answer)
+                _raise_for_status(answer)
                 yield answer
         except httpx2.TransportError as error:
             self._servers.leave(server)
-            raise _unreachable(server, error, pinned=self._ca is not None) from error
+            raise _make_unreachable_error(server, error, pinned=self._ca is not None) from error
 
     def events(
         self, *, types: Sequence[str] = (), resources: Sequence[str] = (), since: str | None = None
     ) -> Generator[ClientEvent, None, None]:
-        """Stream the events after `since`, by default only new ones.
+        """Stream the events after the event ID `since`, or only new events if it is None.
 
-        If the server fails, freezes or loses its leader, the stream is resumed at another one, without a gap or a
-        duplicate. The stream has no end: close it with `contextlib.closing`.
+        If the server fails, hangs or loses its leader, the stream resumes on another server without gaps or duplicates.
+        The stream never ends: close it with `contextlib.closing`.
 
         Raises:
-            ApiError: the API refused the request, or no server had a leader for `retry_for_s`.
+            ApiError: the API rejected the request, or no server had a leader for `retry_for_s`.
             ServerUnreachable: no server could be reached for `retry_for_s`.
         """
         params = {"types": ",".join(types) or None, "resources": ",".join(resources) or None}
@@ -201,24 +205,24 @@ def _close_after_failed_handshake(request: httpx2.Request) -> None:
         request.extensions["trace"] = trace
 
 
-def _refuse_errors(answer: httpx2.Response) -> None:
+def _raise_for_status(answer: httpx2.Response) -> None:
     if answer.status_code >= 400:
         answer.read()
         checked(answer)
 
 
-def _unreachable(server: str, error: httpx2.TransportError, *, pinned: bool = False) -> ServerUnreachable:
+def _make_unreachable_error(server: str, error: httpx2.TransportError, *, pinned: bool = False) -> ServerUnreachable:
     if pinned and (refusal := untrusted(server, error)) is not None:
         return refusal
     refused = isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout)
     cause: BaseException | None = error
-    # Errors of TLS have no text of their own.
+    # TLS errors have no message, so use that of their cause.
     while cause is not None and not str(cause):
         cause = cause.__cause__ or cause.__context__
     reason = str(cause or type(error).__name__)
     if isinstance(error, httpx2.RemoteProtocolError):
         reason = perhaps_tls(server, reason)
     elif isinstance(error, httpx2.TimeoutException):
-        # Their causes say "cancelled due to deadline", or name a line of OpenSSL.
+        # The underlying messages are unhelpful: "cancelled due to deadline", or a line number in OpenSSL.
         reason = "timed out while connecting" if refused else "timed out waiting for a response"
     return ServerUnreachable(f"{server}: {reason}", refused=refused)

@@ -52,7 +52,7 @@ class SyncVolumeMethods(SyncOperations):
         size: str | int | None = None,
         sync_interval: str | int | float | None = None,
     ) -> models.Done:
-        """Change the number of copies, the failover policy or the size of a local volume.
+        """Update the replica count, failover policy or size of a local volume.
 
         Data that is not in the storage pool yet moves there when replication is enabled, which restarts its apps
         once.
@@ -70,11 +70,10 @@ class SyncVolumeMethods(SyncOperations):
         return typed(self.patch(f"/volumes/{path_part(name)}", body), models.Done)
 
     def promote_volume(self, name: str, *, node: str | None = None, dry_run: bool | None = None) -> models.Promotion:
-        """Promote a replica, because the volume's node is lost or has lost the data. Unreplicated writes are
-        missing.
+        """Promote a volume replica to writer, after the volume's node has failed or lost the data.
 
-        The volumes that are replicated with it are promoted, too. The request returns once the promotion is
-        recorded.
+        Writes that were not yet replicated are lost. Volumes that are replicated together with this one are promoted
+        too. The request returns as soon as the promotion is recorded.
         """
         body = given({"node": node, "dry_run": dry_run})
         return typed(self.post(f"/volumes/{path_part(name)}/promote", body), models.Promotion)
@@ -94,14 +93,14 @@ class SyncVolumeMethods(SyncOperations):
     ) -> models.VolumeData:
         """Restore a volume from a scheduled backup, by default the newest.
 
-        An archive needs a volume that no container mounts. A dump is loaded by a command in the app, which must be
-        running.
+        Restoring an archive requires that no container mounts the volume. A dump is loaded by a command in the app,
+        which must be running.
         """
         body = given({"schedule": schedule, "backup": backup, "node": node, "require_undo": require_undo})
         return typed(self.post(f"/volumes/{path_part(name)}/restore", body), models.VolumeData)
 
     def reset_volume(self, name: str) -> models.Done:
-        """Continue with an empty volume, because its data is missing or its node is offline. No data is deleted."""
+        """Reset a volume to empty, for when its data is missing or its node is offline. No data is deleted."""
         return typed(self.post(f"/volumes/{path_part(name)}/reset"), models.Done)
 
     def clone_volume(self, name: str, new_name: str, *, labels: Mapping[str, str] = {}) -> models.VolumeData:
@@ -131,7 +130,10 @@ class SyncVolumeMethods(SyncOperations):
         return typed(self.post(f"/volumes/{path_part(name)}/move", {"node": node}), models.VolumeData)
 
     def cancel_volume_move(self, name: str) -> models.Done:
-        """Cancel the move of a volume in the storage pool. It stays on its node, where stopped apps start again."""
+        """Cancel the move of a volume in the storage pool.
+
+        The volume stays on its current node, and any apps that the move had stopped restart there.
+        """
         return typed(self.delete(f"/volumes/{path_part(name)}/move"), models.Done)
 
     def preview_replacement(
@@ -145,8 +147,9 @@ class SyncVolumeMethods(SyncOperations):
         snapshot: str | None = None,
         kept_copy: str | None = None,
     ) -> models.Replacement:
-        """Preview which data a restore, rollback, reset or undo would replace, and whether it is kept. Changes
-        nothing.
+        """Preview which data a restore, rollback, reset or undo would replace, and whether it would be retained.
+
+        Nothing is changed.
         """
         return typed(
             self.get(
@@ -165,7 +168,7 @@ class SyncVolumeMethods(SyncOperations):
         """Undo the last restore, rollback, reset or folder deploy of a volume.
 
         Outside the storage pool, the undo of a deploy reverts only the files that the deploy changed. The volume's
-        apps restart with the previous data. The current data is kept in turn, so a second undo returns to it.
+        apps restart with the previous data. The current data is retained as well, so a second undo returns to it.
         """
         body = given({"kept_copy": kept_copy})
         return typed(self.post_and_wait(f"/volumes/{path_part(name)}/undo", body), models.Done)
@@ -183,12 +186,19 @@ class SyncVolumeMethods(SyncOperations):
         return typed(self.get(f"/kept-copies/{path_part(copy_id)}/files", under=under), models.KeptFileList)
 
     def recover_kept_files(self, copy_id: str, *, paths: Sequence[str] | None = None) -> models.RecoveredFiles:
-        """Copy the files that only a kept copy has back into its volume, which may be in use. No file is replaced."""
+        """Recover missing files from a kept copy.
+
+        Files that exist only in the copy are copied back into its volume, which may be in use. No file is
+        overwritten.
+        """
         body = given({"paths": paths})
         return typed(self.post(f"/kept-copies/{path_part(copy_id)}/recover", body), models.RecoveredFiles)
 
     def restore_kept_copy(self, copy_id: str, *, volume: str | None = None) -> models.Done:
-        """Restore a volume from a kept copy, on the copy's node. The volume's current data becomes a kept copy."""
+        """Restore a volume from a kept copy.
+
+        The volume is restored on the copy's node. Its current data is retained as a new kept copy.
+        """
         body = given({"volume": volume})
         return typed(self.post(f"/kept-copies/{path_part(copy_id)}/restore", body), models.Done)
 

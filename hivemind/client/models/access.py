@@ -47,7 +47,7 @@ class PriorityClass(Struct, frozen=True, kw_only=True):
     """A priority class. The scheduler places apps with a higher `value` first.
 
     Attributes:
-        built_in: whether it always exists.
+        built_in: whether the class is predefined and cannot be deleted.
     """
 
     name: str
@@ -79,7 +79,7 @@ class Cluster(Struct, frozen=True, kw_only=True):
 
 
 class LeaderChanged(Struct, frozen=True, kw_only=True):
-    """The result of a change of the leader."""
+    """The result of a leadership transfer."""
 
     leader: str
     message: str
@@ -94,12 +94,12 @@ class TimestampCorrection(Struct, frozen=True, kw_only=True):
 
 
 class Setting(Struct, frozen=True, kw_only=True):
-    """A setting of the cluster.
+    """A cluster setting.
 
     Attributes:
         value: the current value.
-        expected: the values that are allowed.
-        set_at: null if the setting has its default.
+        expected: a description of the allowed values.
+        set_at: when the setting was set; null if it has its default.
     """
 
     key: str
@@ -111,11 +111,11 @@ class Setting(Struct, frozen=True, kw_only=True):
 
 
 class GossipKey(Struct, frozen=True, kw_only=True):
-    """A key that encrypts gossip.
+    """A gossip encryption key.
 
     Attributes:
-        fingerprint: identifies the key, which is never shown.
-        unanswered: members that did not respond.
+        fingerprint: identifies the key. The key itself is never shown.
+        unanswered: the members that did not respond.
     """
 
     fingerprint: str
@@ -126,17 +126,17 @@ class GossipKey(Struct, frozen=True, kw_only=True):
 
 
 class GossipKeyChanged(Struct, frozen=True, kw_only=True):
-    """The result of a change of a key."""
+    """The result of a key operation."""
 
     fingerprint: str
     message: str
 
 
 class Login(Struct, frozen=True, kw_only=True):
-    """The token of a login.
+    """The result of a login, including the session token.
 
     Attributes:
-        servers: the URLs of up to 10 nodes, to which a client with the cluster's CA can fail over.
+        servers: the URLs of up to 10 nodes, to which a client that has the cluster's CA certificate can fail over.
         must_enrol: whether the token only permits setting up two-factor authentication, which the cluster requires.
     """
 
@@ -150,12 +150,12 @@ class Login(Struct, frozen=True, kw_only=True):
 
 
 class Identity(Struct, frozen=True, kw_only=True):
-    """The user who has sent the request.
+    """The user who sent the request.
 
     Attributes:
-        role: the user's. An API key may have less.
-        api_key: the name of the request's API key; null for a login or a password.
-        expires_at: when the token or the key ends; null for never.
+        role: the user's role. An API key may have fewer permissions.
+        api_key: the name of the request's API key; null for a login token or a password.
+        expires_at: when the token or the key expires; null if it never does.
         totp: whether two-factor authentication is enabled; `recovery_codes_left` counts the unused recovery codes.
         must_enrol: whether these credentials only permit setting up the required two-factor authentication.
     """
@@ -174,8 +174,8 @@ class ApiKey(Struct, frozen=True, kw_only=True):
     """An API key.
 
     Attributes:
-        parent_id: the key that created it, and with which it is revoked; null if a user did.
-        tenants: tenant id → the role that the key has in the tenant's namespaces, besides `role`.
+        parent_id: the key that created this key, and whose revocation also revokes it; null if a user created it.
+        tenants: the key's role in each tenant's namespaces, keyed by tenant ID. These apply in addition to `role`.
         key: the secret, which only this response contains.
     """
 
@@ -196,8 +196,9 @@ class User(Struct, frozen=True, kw_only=True):
     """A user.
 
     Attributes:
-        issuer: of the login provider at which the user logs in; null for a user with a password.
-        lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
+        issuer: the issuer of the user's single sign-on provider, or null for a user with a password.
+        lapse: for a single sign-on user, why their API keys and git-deployed stacks currently do not work. Null if they
+            work.
         totp: whether the user has enabled two-factor authentication.
     """
 
@@ -215,7 +216,7 @@ class Group(Struct, frozen=True, kw_only=True):
     """A group, whose members have its roles in addition to their own.
 
     Attributes:
-        members: user ids.
+        members: the members' user IDs.
     """
 
     name: str
@@ -225,7 +226,7 @@ class Group(Struct, frozen=True, kw_only=True):
 
 
 class Permission(Struct, frozen=True, kw_only=True):
-    """Allows `verb` on `resource` within `scope`, which is ``*``, ``namespace/<name>`` or ``tenant/<id>``."""
+    """Permission to perform `verb` on `resource` within `scope`: ``*``, ``namespace/<name>`` or ``tenant/<id>``."""
 
     verb: str
     resource: str
@@ -236,7 +237,7 @@ class Role(Struct, frozen=True, kw_only=True):
     """A role.
 
     Attributes:
-        permissions: empty for built-in roles, whose permissions follow from their level.
+        permissions: empty for built-in roles, whose permissions are implied by their access level.
     """
 
     name: str
@@ -247,16 +248,17 @@ class Role(Struct, frozen=True, kw_only=True):
 
 
 class AuditRecord(Struct, frozen=True, kw_only=True):
-    """An entry of the audit log.
+    """An entry in the audit log.
 
     Attributes:
-        id: the number of the entry; entries are numbered consecutively and never reuse a number.
-        outcome: ``done``, or the code of the error.
-        key_id: the API key of the request, and `key_name` its name; both are empty for a login or a password.
+        id: the entry's number. Numbers are consecutive and never reused.
+        outcome: ``done``, or the error code.
+        key_id: the ID of the request's API key, whose name is `key_name`. Both are empty for a login token or a
+            password.
         login: how the user logged in: ``password``, ``totp``, ``recovery-code`` or ``provider:NAME``; ``basic`` for a
-            password in the request itself, ``run:PIPELINE`` for a pipeline's run; empty for an API key.
-        session_id: the same for a login and all requests with its token; for a pipeline's run, its id.
-        objects: what the request has written, or has tried to, such as ``create job shop/report``.
+            password in the request itself, ``run:PIPELINE`` for a pipeline run; empty for an API key.
+        session_id: an ID shared by a login and all requests with its token; for a pipeline run, the run's ID.
+        objects: the objects that the request wrote or tried to write, such as ``create job shop/report``.
     """
 
     id: int
@@ -276,10 +278,10 @@ class AuditRecord(Struct, frozen=True, kw_only=True):
 
 
 class RememberedEvent(Struct, frozen=True, kw_only=True):
-    """An event as clients get it.
+    """An event, in the form in which clients receive it.
 
     Attributes:
-        type: with an underscore, such as ``container_created``.
+        type: the event type, spelled with an underscore, such as ``container_created``.
     """
 
     id: str

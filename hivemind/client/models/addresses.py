@@ -9,12 +9,13 @@ from msgspec import Struct
 
 
 class AddressCandidate(Struct, frozen=True, kw_only=True):
-    """A node that has the labels of a floating address.
+    """A node that matches the node selector of a floating IP address.
 
     Attributes:
-        state: a `standby` node can take the address over; `drained` and `unfit` ones do so at most as a last resort.
-        interface: where the node has the address, or would have it.
-        message: the reason for the state, or the problem of a holder.
+        state: a `standby` node can take over the address. A `drained` or `unfit` node does so only as a last resort, if
+            at all.
+        interface: the network interface on which the node has, or would have, the address.
+        message: the reason for the state. For the node that holds the address, its problem, if any.
     """
 
     node_id: str
@@ -24,17 +25,17 @@ class AddressCandidate(Struct, frozen=True, kw_only=True):
 
 
 class FloatingAddress(Struct, frozen=True, kw_only=True):
-    """A floating IP address, at which domains, published ports and the API are served, whichever node holds it.
+    """A floating IP address. Whichever node holds it serves domains, published ports and the API on it.
 
     Attributes:
-        status: `held` by one node, `contested` by several, or `unheld`; `unknown` if only a node that does not respond
-            can have it; `suspended` after the restore of a backup, until it is created again.
-        holders: the nodes that say now that they have the address. In a cloud, the node at which the provider was last
-            seen to have it, if that node responds.
-        message: what is wrong, or why the address would not survive its holder.
-        node_selector: the labels that a holder needs.
-        interface: null for the interface whose subnet contains the address.
-        provider: the name of the cloud provider; null on a LAN.
+        status: `held` by one node, `contested` by several, or `unheld`. It is `unknown` if only an unresponsive node
+            could hold it, and `suspended` after a backup is restored, until the address is created again.
+        holders: the nodes that currently report holding the address. In a cloud, the node to which the provider last
+            had it assigned, if that node responds.
+        message: the current problem, or why the address could not fail over.
+        node_selector: the labels that a node needs in order to hold the address.
+        interface: the network interface, or null for the one whose subnet contains the address.
+        provider: the name of the cloud provider, or null on a LAN.
     """
 
     address: str
@@ -50,11 +51,11 @@ class FloatingAddress(Struct, frozen=True, kw_only=True):
 
 
 class AddressCreated(Struct, frozen=True, kw_only=True):
-    """A created floating address.
+    """The result of creating a floating address.
 
     Attributes:
-        address: in its canonical form.
-        warnings: about nodes that cannot hold it.
+        address: the address in its canonical form.
+        warnings: warnings about nodes that cannot hold it.
     """
 
     address: str

@@ -12,12 +12,12 @@ class AppRequest(Struct, frozen=True, kw_only=True):
     """An HTTP request and its response.
 
     Attributes:
-        time: when the response was complete.
-        node_id: the node that the client reached.
+        time: when the response was completed.
+        node_id: the node that the client connected to.
         container_id: the replica that responded; null if the node itself did.
-        response_time: seconds from the request to the first byte of the response; null without a replica.
+        response_time: seconds from the request to the first byte of the response; null if no replica responded.
         duration: seconds from the request to the end of the response.
-        size: of the response, in bytes.
+        size: the size of the response, in bytes.
         complete: whether the client received the whole response.
     """
 
@@ -38,7 +38,7 @@ class AppRequest(Struct, frozen=True, kw_only=True):
 
 
 class AppRequests(Struct, frozen=True, kw_only=True):
-    """The most recent requests, oldest first. `problems`: nodes that did not respond."""
+    """An app's most recent requests, oldest first. `problems` lists the nodes that did not respond."""
 
     requests: list[AppRequest]
     problems: list[NodeProblem]

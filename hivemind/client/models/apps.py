@@ -44,7 +44,7 @@ class Port(Struct, frozen=True, kw_only=True):
 
 
 class Autoscaled(Struct, frozen=True, kw_only=True):
-    """A change of the number of replicas by autoscaling."""
+    """A change that the autoscaler made to an app's replica count."""
 
     at: datetime
     previous_replicas: int
@@ -53,10 +53,10 @@ class Autoscaled(Struct, frozen=True, kw_only=True):
 
 
 class Autoscale(Struct, frozen=True, kw_only=True):
-    """The autoscaling of an app.
+    """The autoscaling settings of an app.
 
     Attributes:
-        last: the last change that it made.
+        last: the autoscaler's most recent change.
     """
 
     min: int
@@ -72,9 +72,9 @@ class Deployed(Struct, frozen=True, kw_only=True):
     """The result of a deploy.
 
     Attributes:
-        container_ids: those of the first 500 replicas. Later ones are created a moment later.
-        warnings: what the deploy could not do as requested.
-        deployment_id: the deployment that updates the app, if it existed.
+        container_ids: the IDs of the first 500 replicas. Any further replicas are created shortly afterwards.
+        warnings: anything that the deploy could not do as requested.
+        deployment_id: the deployment that updates the app, if the app already existed.
     """
 
     app_id: str
@@ -86,7 +86,7 @@ class Deployed(Struct, frozen=True, kw_only=True):
 
 
 class ScoreParts(Struct, frozen=True, kw_only=True):
-    """The score that selected a node: its weighted parts and their sum."""
+    """The scheduler's score for a selected node: its weighted components and their sum."""
 
     total: float
     load: float
@@ -100,10 +100,10 @@ class PlannedReplica(Struct, frozen=True, kw_only=True):
     """The planned placement of a replica.
 
     Attributes:
-        node_id: null if no node is suitable.
+        node_id: the selected node; null if no node is suitable.
         message: why this node was selected, or why none is suitable.
-        replicas_there: the replicas of the app that the node has already; nodes with the fewest are preferred.
-        turned_down: for each filter, how many nodes it rejected.
+        replicas_there: how many replicas of the app the node already has. Nodes with the fewest are preferred.
+        turned_down: for each scheduler filter, how many nodes it rejected.
     """
 
     node_id: str | None
@@ -114,10 +114,10 @@ class PlannedReplica(Struct, frozen=True, kw_only=True):
 
 
 class DryRun(Struct, frozen=True, kw_only=True):
-    """The outcome that a deploy would have.
+    """The predicted outcome of a deploy.
 
     Attributes:
-        preempted: the containers that would be stopped to make room, and queued again.
+        preempted: the containers that would be stopped to free capacity, and queued again.
         image_digest: the digest that all replicas would run.
     """
 
@@ -133,11 +133,12 @@ class App(Struct, frozen=True, kw_only=True):
     """An app.
 
     Attributes:
-        image_digest: the digest of `image` in its registry; null if each node resolves the tag itself.
-        status: ``running`` with all wanted replicas, ``scaled_down`` with none wanted, ``completed`` when all have
-            ended well and are not restarted. If some fail or their node is lost, ``degraded`` while others run, else
-            ``failed``. ``suspended`` if its tenant is, or a restore has stopped it. Otherwise ``deploying``.
-        domains: those that every node serves for the app.
+        image_digest: the digest of `image` in its registry, or null if each node resolves the tag itself.
+        status: ``running`` if all desired replicas run, ``scaled_down`` if none are desired, and ``completed`` if all
+            have exited successfully and are not restarted. If some replicas fail or lose their node, it is ``degraded``
+            while others run, and otherwise ``failed``. It is ``suspended`` if the app's tenant is suspended or a
+            restore has stopped the app. In all other cases it is ``deploying``.
+        domains: the domains that every node serves for the app.
     """
 
     name: str
@@ -156,22 +157,22 @@ class App(Struct, frozen=True, kw_only=True):
 
 
 class ClosedPorts(Struct, frozen=True, kw_only=True):
-    """A range of container ports, with both ends."""
+    """An inclusive range of container ports on which nothing listens."""
 
     first: int
     last: int
 
 
 class Finding(Struct, frozen=True, kw_only=True):
-    """Something that a node has found in a container.
+    """A problem or condition that a node has detected in a container.
 
     Attributes:
         kind: ``closed_port``, ``slow_start``, ``wrong_port``, ``inferred_port``, ``crash_loop``, ``fenced``,
             ``pending_check`` or ``awaits_container``. Later versions may add kinds.
-        ports: the awaited ports on which nothing listens.
+        ports: the expected ports on which nothing listens.
         listening: up to eight TCP ports on which the program listens instead.
-        check: for ``pending_check``, the field of the spec: ``post_start``, ``startup_check``, ``health_check`` or
-            ``readiness_check``; otherwise empty.
+        check: for ``pending_check``, the spec field that defines the check: ``post_start``, ``startup_check``,
+            ``health_check`` or ``readiness_check``. Otherwise empty.
     """
 
     kind: str
@@ -184,14 +185,16 @@ class AppContainer(Struct, frozen=True, kw_only=True):
     """A container of an app.
 
     Attributes:
-        health: as in the list of containers, but ``healthy`` in place of ``none``, since released clients wait for it.
-        unchecked: whether it serves without a check, so that its health was not observed; omitted if not.
-        message: why it does not run, for people.
-        findings: what its node has found, for programs.
-        unexpected_restarts: the restarts since the one after its last clean exit (code 0 after a steady run).
-        revision: the revision of the app's history that it runs; null for the one that a rollout brings.
-        standby: whether it belongs to the set of a blue-green deployment that gets no requests.
-        retired: whether it is being removed; omitted if not.
+        health: the same as in the container list, except that ``none`` is reported as ``healthy``, because released
+            clients wait for that value.
+        unchecked: true if the container serves traffic without a health check. Omitted if false.
+        message: a human-readable reason why the container is not running.
+        findings: machine-readable diagnoses from the container's node.
+        unexpected_restarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
+            the restart for that exit.
+        revision: the revision in the app's history that it runs, or null for a revision that is still being rolled out.
+        standby: whether it belongs to the idle set of a blue-green deployment, which gets no requests.
+        retired: whether it is being removed. Omitted if false.
     """
 
     id: str
@@ -210,13 +213,13 @@ class AppContainer(Struct, frozen=True, kw_only=True):
 
 
 class Durability(Struct, frozen=True, kw_only=True):
-    """The durable responses of a namespace.
+    """The status of the durable responses guarantee in a namespace.
 
     Attributes:
-        state: `active` while every acknowledged write is on two nodes; `degraded` while writes are acknowledged without
-            a replica; `blocked` while they wait or fail; `unreplicated` if no volume is replicated.
+        state: `active` while every acknowledged write is on two nodes, `degraded` while writes are acknowledged without
+            being replicated, `blocked` while writes wait or fail, and `unreplicated` if no volume is replicated.
         reason: why the state is not `active`.
-        routes: the addresses of the routes with the option.
+        routes: the URLs of the routes that have `durable_responses` set.
         volumes: the replicated volumes, which the guarantee covers.
         unreplicated_volumes: the other local volumes that are in use. They do not fail over.
     """
@@ -229,10 +232,11 @@ class Durability(Struct, frozen=True, kw_only=True):
 
 
 class NewImage(Struct, frozen=True, kw_only=True):
-    """A tag that has another digest than the app.
+    """A tag that now points to a different digest than the one that the app runs.
 
     Attributes:
-        tried: whether the app has had the image, or a rollout of it. It is then not rolled out automatically.
+        tried: whether the app has already run this image, or a rollout of it was attempted. If so, it is not rolled out
+            automatically.
     """
 
     image: str
@@ -241,11 +245,11 @@ class NewImage(Struct, frozen=True, kw_only=True):
 
 
 class ImageCheck(Struct, frozen=True, kw_only=True):
-    """The last check of the tags of an app with `image_updates`.
+    """The last check for new images of an app that has `image_updates` set.
 
     Attributes:
-        problem: why a tag was not looked up, or why its image was not rolled out.
-        owner: the user for whom the updates act; null if there is none.
+        problem: why a tag could not be resolved, or why its image was not rolled out.
+        owner: the user on whose behalf the updates run, or null.
     """
 
     checked_at: datetime
@@ -265,13 +269,13 @@ class Severities(Struct, frozen=True, kw_only=True):
 
 
 class ImageScan(Struct, frozen=True, kw_only=True):
-    """The latest scan of an image.
+    """The latest vulnerability scan of an image.
 
     Attributes:
-        database_updated_at: the age of the vulnerability database.
-        compliant: whether no security policy objects to the image.
-        objections: what the security policies object to.
-        warnings: what the scan says nothing about, such as Java archives that were not identified.
+        database_updated_at: when the vulnerability database was last updated.
+        compliant: whether the image satisfies all security policies.
+        objections: the security policy violations.
+        warnings: gaps in the scan's coverage, such as Java archives that were not identified.
     """
 
     image: str
@@ -284,7 +288,7 @@ class ImageScan(Struct, frozen=True, kw_only=True):
 
 
 class Mount(Struct, frozen=True, kw_only=True):
-    """A volume in a container."""
+    """A volume mount of a container."""
 
     name: str
     mount_path: str
@@ -397,7 +401,7 @@ class AppDetail(App, frozen=True, kw_only=True):
 
 
 class Scaled(Struct, frozen=True, kw_only=True):
-    """The result of a change of the number of replicas."""
+    """The result of scaling an app."""
 
     name: str
     previous_replicas: int
@@ -454,10 +458,10 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
 
 
 class StackDeployChange(Struct, frozen=True, kw_only=True):
-    """What a deploy does with an object: create, update, start, restart, delete or none.
+    """A deploy's change to one object: create, update, start, restart, delete or none.
 
     Attributes:
-        deferred: whether all or part of it waits until the services are healthy.
+        deferred: whether all or part of the change waits until the services are healthy.
         fields: the names of the changed fields of an app or job.
     """
 
@@ -471,12 +475,13 @@ class StackDeployChange(Struct, frozen=True, kw_only=True):
 
 
 class StackDeploySource(Struct, frozen=True, kw_only=True):
-    """Where the version of a deploy comes from.
+    """The origin of the version that a deploy applies.
 
     Attributes:
-        run_id: the run of the stack's pipeline that submitted it.
-        rollback_to: the deploy that a rollback restores; null if it undoes the one before.
-        settings: the settings that it changes, such as ``variable DEBUG``. It then deploys the code that runs.
+        run_id: the run of the stack's pipeline that submitted the deploy.
+        rollback_to: for a rollback, the number of the deploy that it restores. Null if it undoes the previous deploy.
+        settings: the settings that the deploy changes, such as ``variable DEBUG``. Such a deploy reuses the running
+            code.
     """
 
     kind: str
@@ -492,8 +497,8 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
 
     Attributes:
         atomic: whether the cluster rolls it back if it fails.
-        current: whether it is the newest one that succeeded and that no restore has replaced.
-        warnings: what a rollback could not undo, and the manual changes that were left alone.
+        current: whether it is the newest successful deploy, and no restore has replaced it.
+        warnings: the changes that a rollback could not undo, and the manual changes that were preserved.
     """
 
     number: int
@@ -512,7 +517,9 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
 
 
 class StackDeployAdoption(Struct, frozen=True, kw_only=True):
-    """The takeover of a compose project on `node_id`. `copied_bytes` of about `total_bytes` are copied."""
+    """The progress of adopting a running Compose project on `node_id`. `copied_bytes` of about `total_bytes` have
+    been copied.
+    """
 
     node_id: str
     stage: str
@@ -524,7 +531,7 @@ class FailedReplica(Struct, frozen=True, kw_only=True):
     """A new replica that made the deployment fail.
 
     Attributes:
-        logs: its last lines; its node keeps more for a day.
+        logs: the last lines of its log. Its node retains more of the log for a day.
     """
 
     container_id: str
@@ -537,7 +544,7 @@ class StackDeployFailure(Struct, frozen=True, kw_only=True):
     """An app or job that made a deploy or its rollback fail.
 
     Attributes:
-        advice: the command that probably fixes it, if its logs show that it lacks a database.
+        advice: a command that will probably fix the failure, if the logs show that a database is missing.
     """
 
     name: str
@@ -548,14 +555,16 @@ class StackDeployFailure(Struct, frozen=True, kw_only=True):
 
 
 class StackDeployMigration(Struct, frozen=True, kw_only=True):
-    """A migration of a deploy. Its status is `unknown` if it was stopped before its end, or its node is lost."""
+    """A migration run by a deploy. Its status is `unknown` if it was stopped early, or its node is lost."""
 
     name: str
     status: str
 
 
 class StackDeployService(Struct, frozen=True, kw_only=True):
-    """An app or job that an open deploy waits for. `ready` of its `wanted` replicas serve or have completed."""
+    """An app or job that a deploy in progress is waiting for. `ready` of its `wanted` replicas are serving or have
+    completed.
+    """
 
     kind: str
     name: str
@@ -602,7 +611,8 @@ class Deployment(Struct, frozen=True, kw_only=True):
     """A deployment of an app.
 
     Attributes:
-        reason: why the cluster began it, such as ``secret db-password has version 3``; left out for a user's.
+        reason: why the cluster started the deployment, such as ``secret db-password has version 3``. Omitted if a user
+            started it.
     """
 
     id: str
@@ -625,10 +635,10 @@ class Deployment(Struct, frozen=True, kw_only=True):
 
 
 class DeploymentCreated(Struct, frozen=True, kw_only=True):
-    """The result of the creation of a deployment.
+    """The result of creating a deployment.
 
     Attributes:
-        warnings: what the deployment cannot do as requested.
+        warnings: anything that the deployment cannot do as requested.
     """
 
     id: str
@@ -641,8 +651,9 @@ class DeploymentProgress(Struct, frozen=True, kw_only=True):
     """The progress of a deployment.
 
     Attributes:
-        current_replicas: the replicas of the target that serve now.
-        awaits: ``promotion`` or ``winner`` while it waits for that decision of a user; otherwise null.
+        current_replicas: the number of replicas of the target revision that are currently serving.
+        awaits: ``promotion`` or ``winner`` while the deployment waits for a user to make that decision, and otherwise
+            null.
     """
 
     id: str
@@ -658,10 +669,10 @@ class DeploymentProgress(Struct, frozen=True, kw_only=True):
 
 
 class Updated(Struct, frozen=True, kw_only=True):
-    """The deployment that performs an update.
+    """The result of starting an app update, with the ID of the deployment that performs it.
 
     Attributes:
-        warnings: what the update cannot do as requested.
+        warnings: anything that the update cannot do as requested.
     """
 
     name: str
@@ -674,11 +685,11 @@ class Revision(Struct, frozen=True, kw_only=True):
     """A revision in the history of an app.
 
     Attributes:
-        number: counts from 1.
-        summary: what has changed since the revision before, such as ``changed image to nginx:2, env.DEBUG``.
-        config_versions: the versions of config files and secrets that its replicas get, by name.
-        secret_versions: the versions of config files and secrets that its replicas get, by name.
-        spec: a body of ``PUT /apps/{name}`` that restores the revision.
+        number: the revision number, starting at 1.
+        summary: the changes since the previous revision, such as ``changed image to nginx:2, env.DEBUG``.
+        config_versions: the versions of the config files and secrets that its replicas use, by name.
+        secret_versions: the versions of the config files and secrets that its replicas use, by name.
+        spec: a body for ``PUT /apps/{name}`` that restores the revision.
     """
 
     number: int
@@ -697,7 +708,7 @@ class ContainerHealth(Struct, frozen=True, kw_only=True):
     """The health of a container.
 
     Attributes:
-        status: `none` for a running container without a check.
+        status: `none` for a running container without a health check.
     """
 
     status: str
@@ -705,16 +716,17 @@ class ContainerHealth(Struct, frozen=True, kw_only=True):
 
 
 class Container(Struct, frozen=True, kw_only=True):
-    """A container: a replica of an app, or part of a run of a job.
+    """A container that is a replica of an app, or part of a job run.
 
     Attributes:
-        revision: the revision of the app's history that it runs; null for jobs, and until the history has that
-            revision.
-        standby: whether it belongs to the set of a blue-green deployment that gets no requests.
+        revision: the revision in the app's history that it runs. Null for jobs, and until that revision is in the
+            history.
+        standby: whether it belongs to the idle set of a blue-green deployment, which gets no requests.
         retired: whether it is being removed.
-        message: the reason for its state, for people.
-        findings: what its node has found in the main container, for programs.
-        unexpected_restarts: the restarts since the one after its last clean exit (code 0 after a steady run).
+        message: a human-readable reason for its state.
+        findings: machine-readable diagnoses of the main container, from its node.
+        unexpected_restarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
+            the restart for that exit.
     """
 
     id: str
@@ -747,7 +759,7 @@ class ReplicaContainer(Struct, frozen=True, kw_only=True):
     """One of the containers of a replica.
 
     Attributes:
-        name: for the main container the name of its app or job.
+        name: the container's name. The main container is named after its app or job.
         role: `init`, `main` or `sidecar`.
     """
 

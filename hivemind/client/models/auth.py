@@ -7,11 +7,11 @@ from msgspec import Struct
 
 
 class TotpSecret(Struct, frozen=True, kw_only=True):
-    """The secret for an authenticator app, which only this response contains.
+    """The TOTP secret for an authenticator app. It is returned only once.
 
     Attributes:
-        otpauth_url: the text of the QR code that such apps scan.
-        secret: in Base32, for typing.
+        otpauth_url: the URL to show as a QR code for the app to scan.
+        secret: the secret in Base32, for manual entry.
     """
 
     otpauth_url: str
@@ -19,7 +19,7 @@ class TotpSecret(Struct, frozen=True, kw_only=True):
 
 
 class RecoveryCodes(Struct, frozen=True, kw_only=True):
-    """Codes for logins without the authenticator app. Each works once, and only this response contains them."""
+    """Single-use codes for logging in without the authenticator app. They are returned only once."""
 
     recovery_codes: list[str]
     message: str

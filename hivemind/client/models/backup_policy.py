@@ -13,13 +13,13 @@ class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
     """The cluster's backup policy, without its secrets.
 
     Attributes:
-        append_only: whether the credentials cannot delete, so that `hivemind backup prune` must run elsewhere.
-        verify_budget_bytes: how much scheduled restore tests may download in a month; 0 for no limit.
-        verify_monthly_bytes: an estimate of how much they download.
-        verify_cycle_days: how long they take to read all data once; 0 if none is scheduled.
+        append_only: whether the credentials lack delete permission, so that `hivemind backup prune` must run elsewhere.
+        verify_budget_bytes: how much scheduled restore tests may download per month, or 0 for no limit.
+        verify_monthly_bytes: an estimate of how much the tests download per month.
+        verify_cycle_days: how long the tests take to read all data once, or 0 if no test is scheduled.
         state_stored_at: when the cluster state was last uploaded.
-        state_pending: whether an upload of the state that a user has requested is still to come.
-        state_error: why the last upload failed; null if it succeeded.
+        state_pending: whether a user-requested upload of the cluster state is still pending.
+        state_error: why the last upload failed, or null if it succeeded.
     """
 
     location: str

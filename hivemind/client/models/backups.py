@@ -13,15 +13,16 @@ class BackupSchedule(Struct, frozen=True, kw_only=True):
     """A backup schedule of a volume.
 
     Attributes:
-        namespace: that of the volume.
-        contents: ``files``, or the kind of its dumps: ``postgres``, ``mysql``, ``redis`` or ``custom``.
-        status: that of the last backup: ``running``, ``succeeded``, ``failed``, or ``waiting`` before the first.
-        failures: the number of failed backups since the last one that succeeded.
+        namespace: the volume's namespace.
+        contents: ``files``, or the kind of dump: ``postgres``, ``mysql``, ``redis`` or ``custom``.
+        status: the status of the last backup: ``running``, ``succeeded`` or ``failed``. It is ``waiting`` before the
+            first backup.
+        failures: the number of failed backups since the last successful one.
         skipped: the last backup that was skipped, and why.
-        verification: the status of the last one, as `status`; null before the first.
-        verified_at: when the last verification has ended.
-        owner: the user for whom it acts; null if there is none.
-        warnings: about its settings, such as a missing retention.
+        verification: the status of the last verification, with the same values as `status`. Null before the first.
+        verified_at: when the last verification finished.
+        owner: the user on whose behalf the schedule runs, or null.
+        warnings: problems with the settings, such as a missing retention policy.
     """
 
     name: str
@@ -70,7 +71,9 @@ class BackupResult(Struct, frozen=True, kw_only=True):
 
 
 class BackupScheduleDetail(BackupSchedule, frozen=True, kw_only=True):
-    """`spec` is a body of ``PUT /backup-schedules/{name}``, without the secrets."""
+    """A backup schedule with its full settings and latest results. `spec` is a valid body for ``PUT /backup-
+    schedules/{name}``, with the secrets omitted.
+    """
 
     last: BackupResult | None = None
     spec: dict[str, Any] = field(default_factory=dict)
@@ -78,7 +81,7 @@ class BackupScheduleDetail(BackupSchedule, frozen=True, kw_only=True):
 
 
 class BackupStarted(Struct, frozen=True, kw_only=True):
-    """The number of a started backup or verification."""
+    """The response to starting a backup or a verification, including its number."""
 
     name: str
     number: int
@@ -90,7 +93,7 @@ class StoredBackup(Struct, frozen=True, kw_only=True):
 
     Attributes:
         name: the value for `backup` in ``POST /volumes/{volume_name}/restore``.
-        warning: for the newest backup, why it may not be the wanted one; otherwise null.
+        warning: for the newest backup, a reason why it may be the wrong one to restore; otherwise null.
     """
 
     name: str
@@ -99,12 +102,13 @@ class StoredBackup(Struct, frozen=True, kw_only=True):
 
 
 class RepositoryCheck(Struct, frozen=True, kw_only=True):
-    """The recorded result of looking for the objects of recovery points. Only a restore test reads their file data.
+    """The result of checking that the backup repository still contains the objects of recovery points. The check
+    does not read file data. Only a restore test does.
 
     Attributes:
-        status: ``unchecked`` if there is no result, or if the last attempt has failed.
-        checked_at: when the last check was completed.
-        problems: what is damaged or has no manifest, and why there is no current result.
+        status: ``unchecked`` if there is no result, or if the last attempt failed.
+        checked_at: when the last check finished.
+        problems: the data that is damaged or has no manifest, and the reason if there is no current result.
     """
 
     status: str = ""
@@ -118,7 +122,7 @@ class RestoreTest(Struct, frozen=True, kw_only=True):
     Attributes:
         status: ``data_verified`` if the data was read back, but the stack was not started or checked in isolation.
         message: the progress, or the reason for the result.
-        point: the recovery point of the last test that has ended, at `finished_at`.
+        point: the recovery point used by the last finished test, which ended at `finished_at`.
         last_passed_at: when a restored copy of the stack last started and passed all checks.
     """
 
@@ -131,7 +135,7 @@ class RestoreTest(Struct, frozen=True, kw_only=True):
 
 
 class UnprotectedData(Struct, frozen=True, kw_only=True):
-    """A volume, host path or image without a backup. `pending`: whether the next backup will have it."""
+    """A volume, host path or image that has no backup. `pending` says whether the next backup will include it."""
 
     name: str
     reason: str
@@ -139,8 +143,8 @@ class UnprotectedData(Struct, frozen=True, kw_only=True):
 
 
 class StackBackupResult(Struct, frozen=True, kw_only=True):
-    """A backup that has ended. `point` is null if nothing was stored. `message` is its error or its warning.
-    `uncovered` is what the stack needs and the recovery point lacks.
+    """A finished backup of a stack. `point` is the recovery point, or null if nothing was stored. `message` is the
+    backup's error or warning. `uncovered` lists data that the stack needs but the recovery point lacks.
     """
 
     number: int
@@ -156,17 +160,18 @@ class StackBackupResult(Struct, frozen=True, kw_only=True):
 
 
 class StackBackup(Struct, frozen=True, kw_only=True):
-    """The backups of a stack, or of the apps, jobs and volumes of another namespace.
+    """The backup status of a stack, or of the apps, jobs and volumes in a namespace that is not a stack.
 
     Attributes:
-        status: ``unprotected`` without a policy, ``waiting`` before the first backup, and ``off`` without a schedule.
-        message: what a backup waits for, or the error or warning of the last one.
+        status: ``unprotected`` without a backup policy, ``waiting`` before the first backup, and ``off`` without a
+            schedule.
+        message: what a backup is waiting for, or the error or warning of the last backup.
         last_success_at: when the last successful backup started.
         last_good_point: the recovery point of that backup.
-        consistency: the weakest method of that backup; null without volumes.
-        uncovered: what the stack needs and `last_good_point` lacks.
+        consistency: the weakest consistency method that the backup used. Null if it has no volumes.
+        uncovered: data that the stack needs but `last_good_point` lacks.
         done_bytes: how much of `total_bytes` the running backup has read.
-        check: of all recovery points that this cluster has made of the stack.
+        check: the repository check of all recovery points that this cluster has made of the stack.
         orphaned_points: the IDs of the recovery points that have data but no manifest.
     """
 
@@ -190,11 +195,12 @@ class StackBackup(Struct, frozen=True, kw_only=True):
 
 
 class RequestedBackups(Struct, frozen=True, kw_only=True):
-    """Backups that will start as soon as possible.
+    """The backups that were requested, and will start as soon as possible.
 
     Attributes:
-        numbers: by stack. Its backup has ended when `last.number` has reached this number.
-        state: whether the cluster state is uploaded, too.
+        numbers: the backup number for each stack. A stack's backup has ended when `last.number` has reached this
+            number.
+        state: whether the cluster state is uploaded too.
     """
 
     numbers: dict[str, int]
@@ -202,7 +208,7 @@ class RequestedBackups(Struct, frozen=True, kw_only=True):
 
 
 class PointVolume(Struct, frozen=True, kw_only=True):
-    """A volume in a recovery point, or with `host_path` a host path."""
+    """A volume in a recovery point, or a host path if `host_path` is set."""
 
     name: str
     consistency: str
@@ -212,15 +218,16 @@ class PointVolume(Struct, frozen=True, kw_only=True):
 
 
 class RecoveryPoint(Struct, frozen=True, kw_only=True):
-    """A recovery point in the repository.
+    """A recovery point: one backup of a stack in the backup repository.
 
     Attributes:
-        cluster_id: of the cluster that wrote it. A restored cluster has a new id.
-        complete: false if it lacks an image, or has a live copy of a database. It is then never restored by default.
+        cluster_id: the ID of the cluster that wrote it. A restored cluster has a new ID.
+        complete: false if it lacks an image, or if a database's files were copied while in use. An incomplete point is
+            never restored by default.
         bytes: the size of its data.
-        added_bytes: what it has added to the repository.
-        pinned: whether it is kept until it is unpinned.
-        check: whether the repository still has its objects, which `complete` does not say.
+        added_bytes: how much it added to the size of the repository.
+        pinned: whether it is retained until it is unpinned.
+        check: whether the repository still has its objects. This is independent of `complete`.
     """
 
     id: str

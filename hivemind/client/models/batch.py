@@ -9,10 +9,10 @@ from msgspec import Struct
 
 
 class Operation(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An operation of a batch.
+    """One API operation in a batch request.
 
     Attributes:
-        path: below ``/api``; it may have a query.
+        path: the path relative to ``/api``. It may include a query string.
     """
 
     method: str
@@ -26,7 +26,7 @@ class OperationError(Struct, frozen=True, kw_only=True):
 
 
 class OperationResult(Struct, frozen=True, kw_only=True):
-    """The result of an operation of a batch: its `data`, or an `error`."""
+    """The result of one operation in a batch: its `data`, or an `error`."""
 
     success: bool
     status: int = 0

@@ -11,14 +11,14 @@ from hivemind.client.models.stacks import DeployedObject
 
 
 class Template(Struct, frozen=True, kw_only=True):
-    """A template. Its texts are those of its author.
+    """A template in the app catalog. Its descriptive texts come from its author.
 
     Attributes:
         id: its source and its name, such as ``coolify/ghost``.
-        website: begins with ``https://`` or ``http://``, or is "".
-        licence: of the template, not of the app.
+        website: a URL that begins with ``https://`` or ``http://``, or "".
+        licence: the licence of the template, not of the app.
         problem: why it cannot be installed; "" if no reason is known.
-        logo: the path of its logo on any node, outside ``/api``, which needs no login; "" if it has none.
+        logo: the path of its logo on any node, which is outside ``/api`` and needs no login; "" if it has none.
     """
 
     id: str
@@ -35,11 +35,11 @@ class Template(Struct, frozen=True, kw_only=True):
 
 
 class Templates(Struct, frozen=True, kw_only=True):
-    """The templates that were found, the best first.
+    """The templates that match a search, best match first.
 
     Attributes:
-        categories: those of all templates, with their numbers.
-        warnings: name the sources that could not be fetched.
+        categories: the categories of all templates, each with its number of templates.
+        warnings: the sources that could not be fetched.
     """
 
     templates: list[Template]
@@ -48,11 +48,11 @@ class Templates(Struct, frozen=True, kw_only=True):
 
 
 class TemplateVariable(Struct, frozen=True, kw_only=True):
-    """A variable of a template, which `values` can set.
+    """A template variable, which can be set through `values`.
 
     Attributes:
-        default: "" if it is generated.
-        is_required: whether it has neither a default nor a generated value, and the template needs one.
+        default: the default value; "" if the value is generated.
+        is_required: whether the template needs a value and has neither a default nor a generated one.
     """
 
     name: str
@@ -63,11 +63,11 @@ class TemplateVariable(Struct, frozen=True, kw_only=True):
 
 
 class TemplateDetail(Struct, frozen=True, kw_only=True):
-    """A template with what it needs.
+    """A template with its variables, images and requirements.
 
     Attributes:
-        images: by service.
-        ports: those that it publishes on the nodes; of a range, the first.
+        images: the image of each service.
+        ports: the ports that it publishes on the nodes; for a range, only the first.
         wants: the node access, published ports and external volumes that it requires, as text.
     """
 
@@ -93,10 +93,10 @@ class TemplateDetail(Struct, frozen=True, kw_only=True):
 
 
 class TemplateLogin(Struct, frozen=True, kw_only=True):
-    """A variable of a service that looks like the user or the password of its first account.
+    """A service variable that appears to hold the user name or the password of the service's initial account.
 
     Attributes:
-        value: null if it is yet to be generated, or a secret that the user may not read.
+        value: null if it has not been generated yet, or is a secret that the user may not read.
     """
 
     service: str
@@ -105,15 +105,15 @@ class TemplateLogin(Struct, frozen=True, kw_only=True):
 
 
 class Installation(Struct, frozen=True, kw_only=True):
-    """The plan or the result of an installation. The fields from `objects` on are those of a stack's deploy.
+    """The plan or the result of a template installation. The fields from `objects` on are as for a stack deploy.
 
     Attributes:
-        name: of the stack.
-        missing: in a dry run, the variables that need a value, and ``domain`` if that is missing. There is no plan
+        name: the stack's name.
+        missing: in a dry run, the variables that need a value, including ``domain`` if it is missing. There is no plan
             until they are given.
         wants: the node access, published ports and external volumes that the apps require, as text.
-        protection: the copies and backups that the stack gets, and what they cost.
-        diff: for a stack that was installed before, the changes of its files, as a unified diff.
+        protection: the volume replication and backups that the stack gets, and what they cost.
+        diff: for a stack that was installed before, the changes to its files as a unified diff.
     """
 
     name: str
@@ -135,10 +135,10 @@ class Installation(Struct, frozen=True, kw_only=True):
 
 
 class NewerImage(Struct, frozen=True, kw_only=True):
-    """A tag that points to another image than the one that a service runs.
+    """A service whose image tag now points to a different image than the one that it runs.
 
     Attributes:
-        digest: the running one; null if it is unknown, because the registry was unreachable at the deploy.
+        digest: the running digest; null if it is unknown because the registry was unreachable during the deploy.
         was_rolled_back: whether the stack was rolled back from `new_digest`. An upgrade then needs `retry`.
     """
 
@@ -150,11 +150,12 @@ class NewerImage(Struct, frozen=True, kw_only=True):
 
 
 class TemplateStack(Struct, frozen=True, kw_only=True):
-    """A stack from a template.
+    """A stack that was installed from a template.
 
     Attributes:
-        is_outdated: whether its source has another version of the template; null if no source has the template.
-        new_images: those that an upgrade can deploy. Null if none was found and a registry could not be checked.
+        is_outdated: whether its source has a different version of the template; null if no source has the template.
+        new_images: the newer images that an upgrade can deploy; null if none was found and a registry could not be
+            checked.
     """
 
     name: str
@@ -165,14 +166,14 @@ class TemplateStack(Struct, frozen=True, kw_only=True):
 
 
 class TemplateStacks(Struct, frozen=True, kw_only=True):
-    """The stacks that were installed from templates. `warnings` name those that could not be checked."""
+    """The stacks that were installed from templates. `warnings` lists those that could not be checked."""
 
     stacks: list[TemplateStack]
     warnings: list[str]
 
 
 class TemplateUpgrade(Struct, frozen=True, kw_only=True):
-    """The plan or the result of an upgrade. The fields from `objects` on are those of a stack's deploy."""
+    """The plan or the result of an upgrade. The fields from `objects` on are as for a stack deploy."""
 
     name: str
     message: str
@@ -186,12 +187,12 @@ class TemplateUpgrade(Struct, frozen=True, kw_only=True):
 
 
 class CatalogSource(Struct, frozen=True, kw_only=True):
-    """A collection of templates.
+    """A source of app catalog templates: a git repository or an uploaded folder.
 
     Attributes:
-        url: of its git repository; "" for a folder.
-        commit: the one that the templates are from, until the source is updated.
-        read_at: null for a public collection that has not been fetched yet.
+        url: the URL of its git repository; "" for a folder.
+        commit: the commit that the templates come from, until the source is updated.
+        read_at: when the source was read; null for a public collection that has not been fetched yet.
     """
 
     name: str
@@ -205,6 +206,6 @@ class CatalogSource(Struct, frozen=True, kw_only=True):
 
 
 class CatalogSources(Struct, frozen=True, kw_only=True):
-    """The sources, in the order in which a name is looked up."""
+    """The template sources, in the order in which template names are looked up."""
 
     sources: list[CatalogSource]

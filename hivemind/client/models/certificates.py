@@ -9,16 +9,16 @@ from msgspec import Struct
 
 
 class Certificate(Struct, frozen=True, kw_only=True):
-    """A certificate.
+    """A TLS certificate.
 
     Attributes:
         domains: the names for which it is valid.
-        source: `uploaded`, or who issues it to the cluster: an `acme` server, or the `cluster` itself.
-        status: `pending` while there is none yet, or it is not valid yet.
-        reason: why there is none, or why it is not renewed, in the words of the ACME server; else what may keep clients
-            from trusting it. "" if all is well.
-        expires_at: null while there is none yet.
-        renews_at: when the cluster renews it, or tries again after a failure; null for uploaded ones.
+        source: `uploaded`, `acme` (issued by an ACME server), or `cluster` (issued by the cluster itself).
+        status: `pending` until the certificate has been issued and its validity period has begun.
+        reason: the ACME server's explanation of why it was not issued or renewed, or else why clients may not trust it.
+            Empty if there is no problem.
+        expires_at: null until the certificate has been issued.
+        renews_at: when the cluster will renew it, or retry after a failure. Null for uploaded certificates.
     """
 
     id: str

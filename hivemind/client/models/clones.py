@@ -7,6 +7,6 @@ from msgspec import Struct
 
 
 class RequestedRestoreTests(Struct, frozen=True, kw_only=True):
-    """The stacks whose tests are queued. `restore_test` in each one's backup status has the result."""
+    """The stacks whose restore tests were queued. The result appears in `restore_test` of each backup status."""
 
     stacks: list[str]

@@ -10,17 +10,17 @@ from msgspec import Struct, field
 
 
 class CloudProvider(Struct, frozen=True, kw_only=True):
-    """An account at a cloud, and a region of it.
+    """A cloud provider account and region.
 
     Attributes:
         provider_type: ``aws``, ``azure``, ``gcp``, ``hetzner`` or ``digitalocean``.
-        region: in the provider's words, such as ``eu-central-1`` or ``fsn1``.
+        region: the provider's name for the region, such as ``eu-central-1`` or ``fsn1``.
         secret: the secret with the credentials. Without it, the role of the cluster's own machines is used.
-        project: the project of Google Cloud, by default that of the credentials, or the resource group of Azure.
-        network: where new machines are: a subnet or network. By default the provider chooses.
-        ssh_keys: those that may log in to new machines: names or ids at the provider, or public keys where it has none.
-        firewalls: of new machines: security groups, firewalls or network tags.
-        role: of new machines: an instance profile of AWS, a service account of Google or a managed identity of Azure.
+        project: the Google Cloud project (by default the credentials' project), or the Azure resource group.
+        network: the subnet or network for new machines. By default the provider chooses.
+        ssh_keys: the SSH keys for new machines: names or IDs at the provider, or public keys if it stores no keys.
+        firewalls: the security groups, firewalls or network tags for new machines.
+        role: the AWS instance profile, Google service account or Azure managed identity for new machines.
         endpoint: the URL of the API, by default the provider's own.
     """
 
@@ -37,11 +37,11 @@ class CloudProvider(Struct, frozen=True, kw_only=True):
 
 
 class InstanceType(Struct, frozen=True, kw_only=True):
-    """A size of machines.
+    """A machine size that a provider offers.
 
     Attributes:
         architecture: ``amd64`` or ``arm64``.
-        hourly_price: in `currency`, of an on-demand Linux machine; None if the provider does not report it.
+        hourly_price: the on-demand price of a Linux machine, in `currency`; None if the provider does not report it.
     """
 
     name: str
@@ -54,7 +54,7 @@ class InstanceType(Struct, frozen=True, kw_only=True):
 
 
 class SshKey(Struct, frozen=True, kw_only=True):
-    """An SSH key at a provider. `id` is the value for `ssh_keys`."""
+    """An SSH key stored at a provider. Pass its `id` in a machine's `ssh_keys`."""
 
     id: str
     name: str
@@ -62,7 +62,7 @@ class SshKey(Struct, frozen=True, kw_only=True):
 
 
 class CloudNetwork(Struct, frozen=True, kw_only=True):
-    """A network or subnet for machines. `id` is the value for `network`."""
+    """A network or subnet for machines. Pass its `id` as a machine's `network`."""
 
     id: str
     name: str
@@ -74,16 +74,16 @@ class CloudInstance(Struct, frozen=True, kw_only=True):
     """A machine at a cloud provider.
 
     Attributes:
-        id: the provider's; empty until it has created the machine.
+        id: the provider's ID for the machine. Empty until the provider has created it.
         provider: the name of the CloudProvider.
         state: ``pending``, ``running``, ``stopping``, ``stopped``, ``deleting``, ``failed`` or ``unknown``.
-        created_at: null if the provider does not say.
-        managed: whether the cluster has created it. Others can only be listed.
-        node_id: the node that it has become; null if it has not joined.
+        created_at: null if the provider does not report it.
+        managed: whether the cluster created the machine. Other machines can only be listed.
+        node_id: the machine's node ID, or null if it has not joined the cluster.
         pool: the node pool that it belongs to.
-        stage: how far it is on its way to a node: ``installing``, ``install_failed``, ``installed`` or ``joined``; null
-            before its first report, and if the cluster has not created it.
-        message: why it failed, or what it waits for.
+        stage: its progress in joining the cluster: ``installing``, ``install_failed``, ``installed`` or ``joined``.
+            Null before its first report, and for machines that the cluster did not create.
+        message: why it failed, or what it is waiting for.
     """
 
     id: str
@@ -105,20 +105,20 @@ class CloudInstance(Struct, frozen=True, kw_only=True):
 
 
 class NodePool(Struct, frozen=True, kw_only=True):
-    """Equal cloud machines, of which there are as many as containers need.
+    """A node pool: a group of identical cloud machines that scales with the needs of containers.
 
     Attributes:
-        min: the bounds of the number of machines.
-        max: the bounds of the number of machines.
+        min: the minimum and maximum number of machines.
+        max: the minimum and maximum number of machines.
         provider: the name of a cloud provider.
-        remove_after: how long a machine must not have been needed before it is removed.
-        monthly_cost_limit: in the provider's currency.
-        hourly_price: of one machine; null for the provider's own.
-        machines: how many machines it has, those that are being created included.
-        ready: how many of them are ready nodes.
-        deleting: how many further ones are being deleted.
-        monthly_cost: of `machines`, in `currency`; null if the price is unknown.
-        message: what the pool does, or why it does not do what containers need.
+        remove_after: how long a machine must be unneeded before it is removed.
+        monthly_cost_limit: the cost limit, in the provider's currency.
+        hourly_price: the price of one machine, or null to use the provider's price.
+        machines: the current number of machines, including those being created.
+        ready: how many of those machines are ready nodes.
+        deleting: how many additional machines are being deleted.
+        monthly_cost: the cost of `machines`, in `currency`. Null if the price is unknown.
+        message: what the pool is doing, or why it cannot provide the capacity that containers need.
     """
 
     name: str

@@ -9,14 +9,15 @@ from msgspec import Struct, field
 
 
 class NodeUpgrade(Struct, frozen=True, kw_only=True):
-    """One node of an upgrade.
+    """One node's part in a cluster upgrade.
 
     Attributes:
-        method: how it was installed: script, deb, uv, container, clone or other; "" if its version does not say.
-        version: before the upgrade.
+        method: how Hivemind was installed: script, deb, uv, container, clone or other; "" if the node's version does
+            not report it.
+        version: the node's version before the upgrade.
         digest: identifies its Hivemind build before the upgrade; "" if its version does not report one.
-        command: upgrades a node with the status `manual`, as root on its machine.
-        log: the last log lines of the new version on a node that has rolled back.
+        command: for a node with the status `manual`, the command that upgrades it when run as root on its machine.
+        log: for a node that rolled back, the last log lines of the new version.
     """
 
     node_id: str
@@ -33,11 +34,12 @@ class Upgrade(Struct, frozen=True, kw_only=True):
     """An upgrade of all nodes to the Hivemind build of the node `source`.
 
     Attributes:
-        id: "" for a dry run.
-        version: of the new build.
-        digest: identifies the new build, even among builds of one version.
-        backup: the file on the source's machine with the cluster's state before the upgrade; null if none was needed.
-        nodes: all members. Waiting ones are in upgrade order, which changes with the leader.
+        id: the upgrade's ID; "" for a dry run.
+        version: the version of the new build.
+        digest: identifies the new build, even among builds of the same version.
+        backup: the file on the source node's machine that holds the cluster state from before the upgrade; null if none
+            was needed.
+        nodes: all members. Waiting nodes are listed in upgrade order, which changes with the leader.
     """
 
     id: str
@@ -54,12 +56,12 @@ class Upgrade(Struct, frozen=True, kw_only=True):
 
 
 class LongOperation(Struct, frozen=True, kw_only=True):
-    """An operation that may keep others waiting, or that waits for another.
+    """A long-running operation that is in progress, or is blocked by another operation.
 
     Attributes:
         namespace: null for operations on nodes and on the cluster.
-        title: such as ``the migration migrate``.
-        message: a sentence with the command that ends it, or that ends what it waits for.
+        title: a short description, such as ``the migration migrate``.
+        message: a sentence that names the command to stop this operation, or to stop the operation that blocks it.
     """
 
     namespace: str | None

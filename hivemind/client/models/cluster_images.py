@@ -9,15 +9,15 @@ from msgspec import Struct
 
 
 class ClusterImage(Struct, frozen=True, kw_only=True):
-    """An image that the cluster holds.
+    """An image in the cluster's registry.
 
     Attributes:
-        size: in bytes, compressed.
-        nodes: those that hold it. The others get it from them.
+        size: the compressed size in bytes.
+        nodes: the nodes that store the image. Other nodes pull it from them.
         status: ``available``; ``unavailable`` while all of `nodes` are offline; ``lost`` if no cluster node has it, as
-            after a restore. Then build or push it again.
+            after a restore. A lost image must be built or pushed again.
         made_from: a fingerprint of the files that it was built from; "" if it was pushed.
-        older: how many earlier images of this name revisions of apps still use.
+        older: the number of earlier images with this name that app revisions still use.
     """
 
     namespace: str

@@ -13,7 +13,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
 
     Attributes:
         version: the newest version.
-        updated_at: when the description or the contents were changed last.
+        updated_at: when the description or the contents last changed.
     """
 
     id: str
@@ -29,7 +29,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
 
 
 class ConfigFileDetail(Struct, frozen=True, kw_only=True):
-    """A config file and its users.
+    """A config file with its versions and the objects that use it.
 
     Attributes:
         versions: the stored versions, the newest last.

@@ -7,22 +7,23 @@ from msgspec import Struct
 
 
 class DatabaseCommand(Struct, frozen=True, kw_only=True):
-    """A command line, and what it is for."""
+    """A shell command, with a short description of its purpose."""
 
     purpose: str
     command: str
 
 
 class DatabaseLogin(Struct, frozen=True, kw_only=True):
-    """How to connect to an added database. It has no password.
+    """The connection details of an added database, without its password.
 
     Attributes:
-        url: for the stack's services, with ``***`` as the password.
-        password_secret: the secret with the password.
-        applies_password: whether the server takes each new value of that secret.
-        outdated_apps: the apps that still have an older value.
-        stuck_apps: those of them that the cluster does not update, because that has failed or they name a version.
-        commands: for a POSIX shell on the user's machine.
+        url: the URL that the stack's services use, with ``***`` as the password.
+        password_secret: the name of the secret that holds the password.
+        applies_password: whether the server automatically adopts each new value of that secret.
+        outdated_apps: the apps that still have an older password.
+        stuck_apps: the outdated apps that the cluster will not update, because the update has failed or they pin a
+            version.
+        commands: commands to run in a POSIX shell on the user's machine.
     """
 
     name: str
@@ -37,7 +38,9 @@ class DatabaseLogin(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseUrl(Struct, frozen=True, kw_only=True):
-    """The URL of an added database, with its password. `local_url` is for the `port-forward` command of its login."""
+    """The URL of an added database, including its password. `local_url` is the URL to use while the `port-forward`
+    command from the connection details runs.
+    """
 
     url: str
     local_url: str

@@ -9,12 +9,12 @@ from msgspec import Struct, field
 
 
 class MajorUpgrade(Struct, frozen=True, kw_only=True):
-    """The running or the last major upgrade.
+    """The current or most recent major version upgrade of a database.
 
     Attributes:
-        stage: `checking` while the app runs, `converting` while it is stopped, and `starting` until the new version
-            serves. It ends as `completed`, `failed`, or as `checked` if only the check was asked for.
-        warnings: what the upgrade drops or could not check; empty until the check has passed.
+        stage: `checking` while the app still runs, `converting` while it is stopped, and `starting` until the new
+            version is serving. The final stage is `completed`, `failed`, or `checked` if only the check was requested.
+        warnings: what the upgrade drops or could not check. Empty until the check has passed.
     """
 
     id: str
@@ -27,14 +27,14 @@ class MajorUpgrade(Struct, frozen=True, kw_only=True):
 
 
 class WalArchive(Struct, frozen=True, kw_only=True):
-    """The archive of a database's WAL in the target of a backup schedule.
+    """A database's WAL archive, which is stored in the target of a backup schedule.
 
     Attributes:
-        state: `current`; `starting` until it has a base backup; `late` if it lacks a commit that is over a minute old;
-            `failing` after an error; or `unknown` while the server does not run.
-        archived_until: up to which time the target has all commits.
-        pending_bytes: the WAL that the target lacks.
-        lag_s: the age of the oldest commit that the target may lack, in seconds.
+        state: normally `current`. It is `starting` until there is a base backup, `late` if the archive is missing a
+            commit that is over a minute old, `failing` after an error, and `unknown` while the server is not running.
+        archived_until: the time up to which all commits are archived.
+        pending_bytes: the amount of WAL that is not archived yet.
+        lag_s: the age in seconds of the oldest commit that may not be archived yet.
     """
 
     schedule: str
@@ -46,17 +46,18 @@ class WalArchive(Struct, frozen=True, kw_only=True):
 
 
 class Database(Struct, frozen=True, kw_only=True):
-    """An app with `database`.
+    """A managed database, which is an app with `database` set.
 
     Attributes:
-        version: the major version of its data; null until the server has run.
-        volume: has the data; null until the server has run.
+        version: the major version of its data. Null until the server has run.
+        volume: the volume that holds the data. Null until the server has run.
         node_id: the node of that volume.
-        protection: `synchronous` if the node `confirmed_by` has every acknowledged commit. With `alone`, commits are
-            acknowledged without a copy, and with `waiting` not at all. `none`: the volume is to have no copy. Otherwise
-            it is `stopped`, or `unknown` if the server is not running or its node did not respond.
+        protection: `synchronous` if the node `confirmed_by` has every acknowledged commit. `alone` (degraded) if
+            commits are acknowledged without being replicated. `waiting` if commits are not being acknowledged at all.
+            `none` if the volume is not configured for replication. `stopped` if the app is stopped. `unknown` if the
+            server is not running or its node did not respond.
         confirmed_by: the synchronous standby, which is the only node that takes over automatically.
-        lag_bytes: the WAL that this node lacks, none of which belongs to acknowledged commits.
+        lag_bytes: the amount of WAL that the standby has not received. None of it belongs to acknowledged commits.
         message: why the protection is not `synchronous`.
     """
 
@@ -76,16 +77,17 @@ class Database(Struct, frozen=True, kw_only=True):
 
 
 class RestoreRange(Struct, frozen=True, kw_only=True):
-    """Times to which a database can be restored, each second from `first` to `last`.
+    """A time range for point-in-time recovery. The database can be restored to any second from `first` to `last`.
 
     Attributes:
-        is_present: whether they belong to the data that the database has now. Others are from before a restore or an
-            upgrade, or from another cluster.
-        history: the id of one continuous history of the data. Each restore, upgrade and new database starts a new one.
-        is_latest: whether a restore to ``latest`` takes this range. None has it if the history must be named.
-        cluster_id: where the server ran at the history's last base backup; null if that is not known.
-        node_id: where the server ran at the history's last base backup; null if that is not known.
-        size_bytes: of its databases at that time.
+        is_present: whether the range belongs to the database's current data. Other ranges are from before a restore or
+            an upgrade, or from another cluster.
+        history: the ID of one continuous history of the data. Each restore, upgrade and new database starts a new one.
+        is_latest: whether a restore to ``latest`` uses this range. It is false for all ranges if the history must be
+            named explicitly.
+        cluster_id: where the server ran at the history's last base backup; null if unknown.
+        node_id: where the server ran at the history's last base backup; null if unknown.
+        size_bytes: the size of the server's databases at that time.
     """
 
     schedule: str
@@ -100,10 +102,11 @@ class RestoreRange(Struct, frozen=True, kw_only=True):
 
 
 class RestoreRanges(Struct, frozen=True, kw_only=True):
-    """What the archives of a database can restore, oldest first.
+    """The time ranges that a database's WAL archives can restore, oldest first.
 
     Attributes:
-        problems: why the targets of some schedules could not be read, and which times a passphrase does not open.
+        problems: why some schedules' targets could not be read, and which times cannot be decrypted with the
+            passphrase.
     """
 
     name: str
@@ -113,12 +116,12 @@ class RestoreRanges(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseRestore(Struct, frozen=True, kw_only=True):
-    """A restored database.
+    """The result of a database restore.
 
     Attributes:
-        name: the app that has the data, in `volume`.
+        name: the app that has the restored data, which is in `volume`.
         backup: the base backup on which the WAL was replayed.
-        warnings: about damaged backups that were passed over, and about other data that may have been meant.
+        warnings: warnings about damaged backups that were skipped, and about other data that the user may have meant.
     """
 
     name: str
@@ -133,7 +136,7 @@ class DatabaseRestore(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseUpgrade(Struct, frozen=True, kw_only=True):
-    """An upgrade that has started. `upgrade` of the database shows its progress and its result."""
+    """An upgrade that has started. The database's `upgrade` field shows its progress and result."""
 
     name: str
     namespace: str

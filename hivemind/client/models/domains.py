@@ -10,12 +10,12 @@ from msgspec import Struct
 
 
 class DomainCertificate(Struct, frozen=True, kw_only=True):
-    """The certificate of a domain.
+    """The TLS certificate of a domain.
 
     Attributes:
-        name: null while there is none.
-        reason: why there is none, or why it is not renewed; else what may keep clients from trusting it. "" if all is
-            well.
+        name: null until there is a certificate.
+        reason: why the certificate was not issued or renewed, or else why clients may not trust it. Empty if there is
+            no problem.
     """
 
     name: str | None
@@ -25,18 +25,19 @@ class DomainCertificate(Struct, frozen=True, kw_only=True):
 
 
 class Domain(Struct, frozen=True, kw_only=True):
-    """A domain, with the apps whose routes have it.
+    """A domain, with the apps that have routes on it.
 
     Attributes:
-        namespace: that of its apps. If they share it over several, that of the first one.
+        namespace: the namespace of its apps. If they are in several namespaces, that of the first app.
         url: the shortest URL that the domain serves.
         apps: empty for the domain of the dashboard and the API.
         certificate: null for plain HTTP.
-        status: ``online`` if nodes were seen to serve it, and nothing is wrong; ``degraded`` if a node cannot, or some
-            responses fail or are slow; ``offline`` if no node serves it; ``maintenance``; ``unknown`` until the first
-            response.
-        answering_nodes: how many nodes were seen to serve it, of `nodes`.
-        message: why clients get no response: a problem of nodes, of the certificate or of the apps. "" if all is well.
+        status: ``online`` if nodes have been observed serving the domain and there is no problem. ``degraded`` if a
+            node cannot serve it, or some responses fail or are slow. ``offline`` if no node serves it. ``maintenance``
+            in maintenance mode. ``unknown`` until the first response.
+        answering_nodes: how many of the `nodes` have been observed serving the domain.
+        message: why clients get no response, which may be a problem with nodes, the certificate or the apps. Empty if
+            there is no problem.
     """
 
     name: str
@@ -60,12 +61,12 @@ class DomainNode(Struct, frozen=True, kw_only=True):
 
 
 class DomainRoute(Struct, frozen=True, kw_only=True):
-    """A route of a domain.
+    """An HTTP route on a domain.
 
     Attributes:
-        url: the address of its path.
-        serving_replicas: how many replicas take its requests; null for a redirect.
-        settings: the route as the app's spec has it.
+        url: the route's URL, including its path.
+        serving_replicas: how many replicas receive its requests. Null for a redirect.
+        settings: the route as defined in the app's spec.
     """
 
     url: str
@@ -76,10 +77,11 @@ class DomainRoute(Struct, frozen=True, kw_only=True):
 
 
 class DomainDetail(Struct, frozen=True, kw_only=True):
-    """A domain with its routes and all nodes.
+    """A domain with its routes and its status on each node.
 
     Attributes:
-        page: the HTML that visitors get while no replica responds, and during maintenance; "" for the built-in page.
+        page: the HTML shown to visitors during maintenance and while no replica responds. Empty if the built-in page is
+            used.
     """
 
     name: str

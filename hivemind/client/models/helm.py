@@ -12,7 +12,7 @@ from hivemind.client.models.stacks import DeployedObject
 
 
 class HelmRepository(Struct, frozen=True, kw_only=True):
-    """A repository of charts."""
+    """A Helm chart repository."""
 
     name: str
     url: str
@@ -24,8 +24,8 @@ class HelmChart(Struct, frozen=True, kw_only=True):
     """A version of a chart in a repository.
 
     Attributes:
-        name: with its repository: ``bitnami/nginx``.
-        app_version: of the application in the chart.
+        name: the chart's name with its repository, such as ``bitnami/nginx``.
+        app_version: the version of the application in the chart.
     """
 
     name: str = ""
@@ -44,7 +44,7 @@ class HelmCharts(Struct, frozen=True, kw_only=True):
 
 
 class HelmTemplate(Struct, frozen=True, kw_only=True):
-    """The Kubernetes objects that a chart makes. `sources`: the template of each."""
+    """The Kubernetes objects rendered from a chart. `sources` names the template of each."""
 
     version: str
     app_version: str
@@ -54,12 +54,12 @@ class HelmTemplate(Struct, frozen=True, kw_only=True):
 
 
 class HelmRelease(Struct, frozen=True, kw_only=True):
-    """A release: a chart that was installed under a name.
+    """A Helm release: a chart that was installed under a name.
 
     Attributes:
-        status: as in the release. While hooks run, `objects` is empty.
-        revision: rises with each upgrade and rollback.
-        warnings: what the objects do otherwise than on Kubernetes.
+        status: the release's status. While hooks are running, `objects` is empty.
+        revision: the revision number, which increases with each upgrade and rollback.
+        warnings: ways in which the objects behave differently than on Kubernetes.
     """
 
     name: str
@@ -79,9 +79,9 @@ class HelmHook(Struct, frozen=True, kw_only=True):
     """A hook of a chart.
 
     Attributes:
-        events: when it is created, such as ``post-install`` or ``test``.
-        status: that of the last run of its job; "" if it has not run, or if its job was deleted.
-        run_id: that run, whose log the job `name` has.
+        events: the events at which it is created, such as ``post-install`` or ``test``.
+        status: the status of its job's last run; "" if it has not run, or if its job was deleted.
+        run_id: the ID of that run, whose log is available from the job `name`.
     """
 
     name: str
@@ -95,16 +95,16 @@ class HelmHook(Struct, frozen=True, kw_only=True):
 
 
 class HelmReleaseDetail(Struct, frozen=True, kw_only=True):
-    """A release with what one of its revisions installed.
+    """A release, with the details of one of its revisions.
 
     Attributes:
-        values: those that the user gave. The values of its Secrets are ``<hidden>``, also in `notes` and `objects`; an
-            upgrade that sends this word keeps the value.
-        objects: the Kubernetes objects of the chart, also its hooks.
-        revisions: the numbers of the revisions that are kept.
-        description: by the user, or what the revision came from.
+        values: the user-supplied values. The values of the release's Secrets appear as ``<hidden>``, also in `notes`
+            and `objects`. An upgrade that sends this placeholder keeps the stored value.
+        objects: the chart's Kubernetes objects, including its hooks.
+        revisions: the numbers of the retained revisions.
+        description: the user's description, or else the action that created the revision.
         message: why the last change failed, with the last log lines of its hook.
-        apps: what the newest revision did with the apps of the release.
+        apps: what the newest revision did to each of the release's apps.
     """
 
     name: str

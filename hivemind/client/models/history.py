@@ -9,20 +9,20 @@ from hivemind.client.models.images import NodeProblem
 
 
 class UsageSum(Struct, frozen=True, kw_only=True):
-    """The usage of a node, an app or a container.
+    """The resource usage of a node, an app or a container, as time series.
 
     Attributes:
-        name: the node's id, the name of the app, or the container's id.
+        name: the node's ID, the app's name, or the container's ID.
         namespace: empty for nodes.
-        app: of containers.
-        node_id: of nodes and containers; empty for apps, which may run on several.
+        app: the container's app; set only for containers.
+        node_id: set for nodes and containers; empty for apps, which may run on several nodes.
         cpu: cores in use.
-        memory: bytes in use, without cached files.
+        memory: bytes in use, excluding cached files.
         network_rx: bytes received per second.
         network_tx: bytes sent per second.
-        connections: TCP connections accepted per second, also those of health checks.
+        connections: TCP connections accepted per second, including health checks.
         requests: HTTP requests per second to the domains of apps.
-        errors: those among them that got a 5xx response.
+        errors: the requests per second that got a 5xx response.
         response_time: the average time from a request to its response, in seconds.
     """
 
@@ -41,13 +41,13 @@ class UsageSum(Struct, frozen=True, kw_only=True):
 
 
 class History(Struct, frozen=True, kw_only=True):
-    """Mean values of successive intervals.
+    """Resource usage as mean values over successive intervals.
 
     Attributes:
         start: when the first interval begins.
         step_s: the length of an interval in seconds.
-        series: a row for each node, app or container.
-        problems: nodes that did not respond. Their figures are missing.
+        series: one series for each node, app or container.
+        problems: the nodes that did not respond. Their metrics are missing.
     """
 
     start: str

@@ -13,12 +13,12 @@ class Image(Struct, frozen=True, kw_only=True):
 
     Attributes:
         names: its tags.
-        digests: its names in registries, with their digests.
-        size: in bytes, with the layers that other images have, too.
-        containers: the number of containers that use it, also those of other programs.
+        digests: its registry references, with their digests.
+        size: its size in bytes, including layers that are shared with other images.
+        containers: the number of containers that use it, including those of other programs.
         pulled: whether Hivemind pulled it. Other images are removed only if `images.prune_foreign` is on.
         last_used: when it was pulled or last used.
-        unanswered: nodes that did not respond, so their images are missing from the list.
+        unanswered: the nodes that did not respond, whose images are missing from the list.
     """
 
     node_id: str
@@ -34,11 +34,11 @@ class Image(Struct, frozen=True, kw_only=True):
 
 
 class Pull(Struct, frozen=True, kw_only=True):
-    """The progress of a pull, in bytes.
+    """The progress of an image pull, in bytes.
 
     Attributes:
-        total: grows while the registry names more layers.
-        unanswered: nodes that did not respond.
+        total: the size known so far, which grows as the registry reports more layers.
+        unanswered: the nodes that did not respond.
     """
 
     node_id: str
@@ -50,14 +50,14 @@ class Pull(Struct, frozen=True, kw_only=True):
 
 
 class NodeProblem(Struct, frozen=True, kw_only=True):
-    """A node that did not do what was asked, and why."""
+    """A node that failed to handle a request, and the reason."""
 
     node_id: str
     message: str
 
 
 class PulledImage(Struct, frozen=True, kw_only=True):
-    """An image that a node has pulled. `new`: whether the node did not have it before."""
+    """An image that a node has pulled. `new` is true if the node did not have it before."""
 
     node_id: str
     id: str
@@ -74,7 +74,7 @@ class ImagePulled(Struct, frozen=True, kw_only=True):
 
 
 class RemovedImage(Struct, frozen=True, kw_only=True):
-    """An image that was removed from a node. `freed`: the bytes that no other image uses."""
+    """An image that was removed from a node. `freed` is the number of bytes that no other image used."""
 
     node_id: str
     id: str
@@ -83,7 +83,7 @@ class RemovedImage(Struct, frozen=True, kw_only=True):
 
 
 class ImagesPruned(Struct, frozen=True, kw_only=True):
-    """The removed images of each node. `freed`: the sum in bytes."""
+    """The images that were removed from each node. `freed` is the total in bytes."""
 
     removed: list[RemovedImage]
     freed: int

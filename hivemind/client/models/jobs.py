@@ -13,10 +13,10 @@ class Job(Struct, frozen=True, kw_only=True):
     """A job.
 
     Attributes:
-        next_run_at: the next time of the schedule; null if there is none.
+        next_run_at: the next scheduled run time, or null.
         skipped: the last run that was skipped, and why.
-        owner: the user for whom its schedule acts; null if there is none.
-        message: what the job's new version waits for before it runs; "" if nothing.
+        owner: the user on whose behalf scheduled runs execute, or null.
+        message: what the job's new version is waiting for before it can run. Empty if it is not waiting.
     """
 
     name: str
@@ -40,12 +40,12 @@ class Job(Struct, frozen=True, kw_only=True):
 
 
 class JobAnswer(Struct, frozen=True, kw_only=True):
-    """The result of a change of a job.
+    """The result of a change to a job.
 
     Attributes:
-        run_id: the run that it started, if any.
+        run_id: the run that the change started, if any.
         container_ids: the containers of that run.
-        warnings: what the change could not do as requested.
+        warnings: anything that the change could not do as requested.
     """
 
     name: str
@@ -92,10 +92,10 @@ class Run(Struct, frozen=True, kw_only=True):
 
 
 class RunContainer(Struct, frozen=True, kw_only=True):
-    """An attempt of a run.
+    """A container that executes one attempt of a job run.
 
     Attributes:
-        index: the part of the run, from 0.
+        index: the completion index that the container works on, starting at 0.
     """
 
     id: str

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 
 class RotatedJoinToken(Struct, frozen=True, kw_only=True):
-    """The cluster's own join token after its replacement."""
+    """The cluster's new permanent join token after a rotation."""
 
     token: str
     message: str
@@ -33,10 +33,10 @@ class JoinToken(Struct, frozen=True, kw_only=True):
 
 
 class CreatedJoinToken(Struct, frozen=True, kw_only=True):
-    """A join token with its secret.
+    """A newly created join token, including its secret.
 
     Attributes:
-        token: for the setting `token` of new nodes. Only this response contains it.
+        token: the value for the `token` setting of new nodes. It is only returned in this response.
     """
 
     id: str

@@ -12,7 +12,8 @@ class AppLogin(Struct, frozen=True, kw_only=True):
     """The redirect back to the app.
 
     Attributes:
-        url: the address that the browser asked for, with a code that only this browser can use, within a minute.
+        url: the URL that the browser originally requested, plus a code that is valid for one minute and only in this
+            browser.
     """
 
     url: str
@@ -22,16 +23,17 @@ class LoginProvider(Struct, frozen=True, kw_only=True):
     """An OpenID Connect provider. Its redirect URI is ``DASHBOARD_URL/sso/NAME``.
 
     Attributes:
-        display_name: on the login page, by default `name`.
-        issuer: exactly as in the provider's ID tokens, such as ``https://git.example.com``.
-        secret: the name of the secret with the client secret; none for a public client.
-        dashboard_url: where browsers reach the dashboard, such as ``https://hive.example.com``.
-        scopes: asked for besides ``openid``.
-        username_claim: names a user at the first login. Users are identified by issuer and subject.
-        groups_claim: lists the user's groups. Dots lead into objects, as in ``realm_access.roles``.
-        mappings: only users whom one of them matches may log in.
+        display_name: the name shown on the login page; by default `name`.
+        issuer: the issuer URL exactly as it appears in the provider's ID tokens, such as ``https://git.example.com``.
+        secret: the name of the secret that holds the client secret; empty for a public client.
+        dashboard_url: the URL at which browsers reach the dashboard, such as ``https://hive.example.com``.
+        scopes: the scopes to request in addition to ``openid``.
+        username_claim: the claim that provides the user name at the first login. Users are identified by issuer and
+            subject.
+        groups_claim: the claim that lists the user's groups. Dots select nested fields, as in ``realm_access.roles``.
+        mappings: the group mappings. Only users who match at least one may log in.
         session_lifetime: how long a login lasts, at most a day.
-        offline_lifetime: how long after a user's last login the user's API keys and stacks from git keep working.
+        offline_lifetime: how long a user's API keys and git-deployed stacks keep working after the user's last login.
     """
 
     name: str
@@ -49,10 +51,11 @@ class LoginProvider(Struct, frozen=True, kw_only=True):
 
 
 class SignOnChoice(Struct, frozen=True, kw_only=True):
-    """A provider as the login page shows it.
+    """A single sign-on provider, as shown on the login page.
 
     Attributes:
-        redirect_url: the dashboard page to which the provider redirects browsers. Without a code, it starts a login.
+        redirect_url: the dashboard page to which the provider redirects browsers. Opening it without a code starts a
+            login.
     """
 
     name: str
@@ -65,12 +68,12 @@ class SignOnChoices(Struct, frozen=True, kw_only=True):
 
 
 class SignOnFlow(Struct, frozen=True, kw_only=True):
-    """A login under way, which must be finished within 10 minutes.
+    """A single sign-on login in progress, which must be finished within 10 minutes.
 
     Attributes:
-        authorization_url: where the person logs in.
-        state: comes back with the code.
-        flow: a sealed value that the client keeps to itself, and returns with the code.
+        authorization_url: the provider's page at which the user logs in.
+        state: the OAuth state, which the provider returns together with the code.
+        flow: an encrypted value that the client must keep private, and send back together with the code.
     """
 
     authorization_url: str

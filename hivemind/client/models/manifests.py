@@ -9,13 +9,13 @@ from hivemind.client.models.stacks import DeployedObject
 
 
 class Manifests(Struct, frozen=True, kw_only=True):
-    """The changes.
+    """The result of applying Kubernetes manifests.
 
     Attributes:
-        warnings: what the objects do otherwise than on Kubernetes.
-        deferred: as in the response to a stack deploy.
-        checkpoint: as in the response to a stack deploy.
-        deploy: as in the response to a stack deploy.
+        warnings: the ways in which the objects behave differently than on Kubernetes.
+        deferred: the same as in the response to a stack deploy.
+        checkpoint: the same as in the response to a stack deploy.
+        deploy: the same as in the response to a stack deploy.
     """
 
     namespace: str
@@ -28,7 +28,11 @@ class Manifests(Struct, frozen=True, kw_only=True):
 
 
 class UnwantedManifests(Struct, frozen=True, kw_only=True):
-    """`objects`: those that existed."""
+    """The result of deleting the resources that Kubernetes manifests describe.
+
+    Attributes:
+        objects: the affected resources. Resources that did not exist are omitted.
+    """
 
     namespace: str
     message: str

@@ -10,12 +10,12 @@ from hivemind.client.models.stacks import WebPort
 
 
 class StackName(Struct, frozen=True, kw_only=True):
-    """Whether a name is free for a new stack.
+    """Whether a name is available for a new stack, and which stack features the cluster supports.
 
     Attributes:
-        domain: an unused name below the setting `domains.base`; null without that setting.
-        has_settings: false until all nodes have version 0.7.0.
-        has_build_settings: false until all nodes have version 0.8.0.
+        domain: a suggested unused subdomain of the `domains.base` setting, or null if that is not set.
+        has_settings: whether stack settings are supported. False until all nodes run version 0.7.0.
+        has_build_settings: whether build settings are supported. False until all nodes run version 0.8.0.
     """
 
     is_taken: bool
@@ -25,7 +25,7 @@ class StackName(Struct, frozen=True, kw_only=True):
 
 
 class RepositoryInspection(Struct, frozen=True, kw_only=True):
-    """What a deploy from a repository would do. `branches` are the first 200."""
+    """A preview of a deploy from a git repository. `branches` lists at most the first 200 branches."""
 
     method: str | None = None
     summary: str = ""

@@ -10,7 +10,7 @@ from msgspec import Struct, field
 
 
 class Endpoint(Struct, frozen=True, kw_only=True):
-    """An address of a service: a port of a replica, or an address that a user gave it, which has no container.
+    """An endpoint of a service: either a replica's port, or a user-supplied address that has no container.
 
     Attributes:
         port: null for a replica without ports.
@@ -27,7 +27,7 @@ class Service(Struct, frozen=True, kw_only=True):
     """A service.
 
     Attributes:
-        ports: those of the virtual address.
+        ports: the ports of the service's virtual IP address.
     """
 
     name: str
@@ -51,9 +51,10 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True):
     """A network policy.
 
     Attributes:
-        containers: the containers that it selects now.
-        not_enforced_on: the nodes without an overlay, on which it holds only for connections to published ports. The
-            `network` of the node says why. Also the nodes with the condition ``no_isolation``.
+        containers: the containers that it currently selects.
+        not_enforced_on: the nodes that do not fully enforce the policy. These are nodes with the condition
+            ``no_isolation``, and nodes without the overlay network, where it applies only to connections to published
+            ports. A node's `network` says why it has no overlay.
     """
 
     name: str
@@ -71,13 +72,13 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True):
 
 
 class Recovery(Struct, frozen=True, kw_only=True):
-    """The backup that loses the least, if the volume's node is lost.
+    """The backup from which a volume could be recovered with the least data loss if its node were lost.
 
     Attributes:
-        kind: `archive` for the WAL archive of a database, `files`, `dump`, or `point` for a recovery point.
-        schedule: empty for the backup repository.
-        data_at: the time of its data; null for an archive that keeps up with the commits.
-        message: all of this in words, with what would be lost.
+        kind: `archive` for a database's WAL archive, `files`, `dump`, or `point` for a recovery point.
+        schedule: the name of the backup schedule. Empty for the cluster's backup repository.
+        data_at: the time of the backup's data. Null for a WAL archive that is up to date.
+        message: a human-readable summary, including what would be lost.
     """
 
     kind: str
@@ -87,7 +88,7 @@ class Recovery(Struct, frozen=True, kw_only=True):
 
 
 class FailedMove(Struct, frozen=True, kw_only=True):
-    """The last move of a volume, which was abandoned. `to` is empty if no node was found."""
+    """A volume's last move, if it was abandoned. `to` is empty if no target node was found."""
 
     to: str
     reason: str
@@ -96,14 +97,15 @@ class FailedMove(Struct, frozen=True, kw_only=True):
 
 
 class LastFailover(Struct, frozen=True, kw_only=True):
-    """The last promotion of a copy.
+    """The last promotion of a volume replica to writer.
 
     Attributes:
-        data_at: up to which time the copy had the data.
+        data_at: the time up to which the replica had the data.
         lag_s: the seconds of writes that were lost if the former writer's machine died.
-        most_lost_s: the same if that machine was only partitioned, and continued to serve.
-        lossless_databases: the databases that lost no acknowledged commit. The figures apply only to other files.
-        kept_responses: whether all writes survived that routes with `durable_responses` had acknowledged.
+        most_lost_s: the seconds of writes that were lost if that machine was only partitioned, and continued to serve.
+        lossless_databases: the databases that lost no acknowledged commit. The loss estimates apply only to other
+            files.
+        kept_responses: whether all writes acknowledged by routes with `durable_responses` survived.
     """
 
     former_node_id: str
@@ -117,12 +119,13 @@ class LastFailover(Struct, frozen=True, kw_only=True):
 
 
 class OngoingMove(Struct, frozen=True, kw_only=True):
-    """A planned move of a volume that is under way.
+    """A planned move of a volume that is in progress.
 
     Attributes:
-        reason: such as `move` or `drain`; `pool` if the data goes into the storage pool of its own node.
+        reason: the cause, such as `move` or `drain`. It is `pool` if the data is moving into the storage pool on the
+            same node.
         stage: `copying` while the apps run, then `stopping`.
-        message: the other operation that it waits for; empty if there is none.
+        message: another operation that the move is waiting for. Empty if there is none.
     """
 
     to: str
@@ -133,12 +136,12 @@ class OngoingMove(Struct, frozen=True, kw_only=True):
 
 
 class PendingFailover(Struct, frozen=True, kw_only=True):
-    """A failover that has started, because the writer is lost.
+    """A volume failover that is in progress because the writer is lost.
 
     Attributes:
-        ordered: whether a user has requested this promotion.
-        to: the node that the user chose; null for the newest copy.
-        problem: why no copy is promoted; empty while the cluster works on it.
+        ordered: whether a user requested this promotion.
+        to: the node that the user chose, or null for the node with the newest replica.
+        problem: why no replica can be promoted. Empty while the failover is making progress.
     """
 
     since: datetime
@@ -148,17 +151,18 @@ class PendingFailover(Struct, frozen=True, kw_only=True):
 
 
 class VolumeCopy(Struct, frozen=True, kw_only=True):
-    """The data of a volume on one node.
+    """The copy of a volume's data on one node: either the writer's or a replica.
 
     Attributes:
-        zone: null if the node has none, and for users who may not read nodes.
-        role: `writer` or `copy`.
-        state: the writer is `writing`, its data is `missing`, or without a leader it is `unknown` whether it is fenced.
-            A copy is `ready`, `late` if its lag is above `max_loss`, `damaged` until it is rebuilt, `syncing` until it
-            has all data of the current writer, or `unknown` if its node did not respond. Both are `unreachable` while
-            their node is offline.
-        lag_s: how old the copy's data is at most; null for the writer, and if the node has not said so or cannot tell.
-        data_at: up to which time the copy has the data; null if the node has not said so.
+        zone: null if the node has no zone, or the user may not read nodes.
+        role: `writer`, or `copy` for a replica.
+        state: for the writer, `writing`, `missing` if its data is gone, or `unknown` if there is no leader and it may
+            be fenced. For a replica, `ready`, `late` if its lag exceeds `max_loss`, `damaged` until it is rebuilt,
+            `syncing` until it has all of the current writer's data, or `unknown` if its node did not respond. Either
+            role is `unreachable` while its node is offline.
+        lag_s: an upper bound on the age of the replica's data. Null for the writer, and if the node has not reported it
+            or cannot determine it.
+        data_at: the time up to which the replica has the data. Null if the node has not reported it.
     """
 
     node_id: str
@@ -170,17 +174,18 @@ class VolumeCopy(Struct, frozen=True, kw_only=True):
 
 
 class Replication(Struct, frozen=True, kw_only=True):
-    """The copies of a volume. Volumes that are mounted together have the same.
+    """The replication status of a volume. Volumes that are mounted together share the same status.
 
     Attributes:
-        wanted: how many nodes are to have the data, with the writer: the most that one of the volumes asks for.
-        ready: how many of them are `writing` or `ready`.
-        writer: the node whose containers use the volume; null until it has one.
-        copied_with: the other volumes that are copied at the same instant, and that move with this one.
-        max_loss: in seconds, the least that one of the volumes allows.
+        wanted: the desired number of nodes with the data, including the writer. The highest setting among the volumes
+            applies.
+        ready: how many of those nodes are `writing` or `ready`.
+        writer: the node whose containers use the volume. Null until the volume has a node.
+        copied_with: the other volumes that are replicated at the same instant as this one, and that move with it.
+        max_loss: the acceptable data loss in seconds. The lowest setting among the volumes applies.
         fenced: whether the writer's containers stop serving when their node is cut off.
-        auto_failover: whether a replica takes over automatically, as far as is known now.
-        manual_because: why none does.
+        auto_failover: whether a replica would take over automatically, as far as is currently known.
+        manual_because: why no replica would take over automatically.
     """
 
     wanted: int
@@ -199,11 +204,11 @@ class Replication(Struct, frozen=True, kw_only=True):
 
 
 class ReplicationProgress(Struct, frozen=True, kw_only=True):
-    """What a volume waits for until it is protected as its settings say.
+    """The step that a volume is waiting for before it is replicated as configured.
 
     Attributes:
-        stage: `moving` into the storage pool, `syncing` a replica, `preparing` for short steps before and after these,
-            `starting` its apps, or `blocked` if waiting does not help.
+        stage: `moving` into the storage pool, `syncing` a replica, `preparing` during the short steps before and after
+            those, `starting` its apps, or `blocked` if waiting will not help.
     """
 
     stage: str
@@ -214,21 +219,26 @@ class Volume(Struct, frozen=True, kw_only=True):
     """A volume.
 
     Attributes:
-        used_by: the containers that mount it, without the finished ones of jobs.
-        mount_options: with ``<hidden>`` in place of a password.
-        status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
-            `unreachable` while its node is offline, or `unknown` if its node has not reported it. Null for other types.
+        used_by: the containers that mount it, excluding finished job containers.
+        mount_options: the mount options, with any password replaced by ``<hidden>``.
+        status: the status of a local volume's data: `empty` before it has any, `present`, `missing` if its node cannot
+            find it, `unreachable` while its node is offline, or `unknown` if its node has not reported it. Null for
+            other volume types.
         message: what to do if the data is missing, or what happens to it if its node is offline.
-        copies: how many nodes are to have the data, with the writer, by the volume's own settings.
-        pooled: whether the data belongs in the storage pool although it has no further copies.
-        max_loss: in seconds, the greatest lag at which a replica takes over automatically.
-        failover: `auto`, or `manual` if a copy takes over only when a user promotes it.
-        sync_interval: in seconds, how often changes are to be replicated.
-        in_pool: whether the data is in the storage pool of its node.
-        replication: the copies as they are; null if the volume is to have none, and is not being moved.
-        recovery: null if no schedule has made a backup of it.
-        awaits_replica: whether it gets a replica automatically once the cluster has three nodes and room.
-        progress: null once it has the storage pool and the replicas that its settings ask for.
+        copies: the desired number of nodes with the data, including the writer, according to this volume's own
+            settings.
+        pooled: whether to keep the data in the storage pool even if the volume is not replicated.
+        max_loss: the maximum replication lag, in seconds, at which a replica is promoted automatically.
+        failover: `auto`, or `manual` if only a user can promote a replica.
+        sync_interval: the configured replication interval, in seconds.
+        in_pool: whether the data is currently in the storage pool of its node.
+        replication: the current replication status. Null if the volume is not configured for replication and is not
+            being moved.
+        recovery: the best backup to recover from. Null if no schedule has backed up the volume.
+        awaits_replica: whether it will get a replica automatically once the cluster has three nodes and enough
+            capacity.
+        progress: its progress towards the storage pool and the replicas that its settings require. Null once it has
+            them.
     """
 
     name: str
@@ -272,7 +282,7 @@ class VolumeUsage(Struct, frozen=True, kw_only=True):
 
 
 class VolumeData(Struct, frozen=True, kw_only=True):
-    """The data of a volume after it was replaced, copied or moved."""
+    """The location and size of a volume's data after it was replaced, copied or moved."""
 
     name: str
     node_id: str
@@ -283,12 +293,12 @@ class VolumeData(Struct, frozen=True, kw_only=True):
 
 
 class FolderDatabase(Struct, frozen=True, kw_only=True):
-    """A database in a volume that containers have written to, and that differs in the folder.
+    """A database in a volume that containers have written to, and whose files differ in the client's folder.
 
     Attributes:
-        path: its main file or its directory; "" is the whole folder.
+        path: the database's main file or directory; "" means the whole folder.
         kind: its format, such as SQLite.
-        files: the first ten of the files that the folder has added, changed or lost.
+        files: up to ten of the files that were added, changed or deleted in the folder.
     """
 
     path: str
@@ -297,18 +307,19 @@ class FolderDatabase(Struct, frozen=True, kw_only=True):
 
 
 class SyncReport(Struct, frozen=True, kw_only=True):
-    """What a sync does with the files of a volume, by their relative paths. With conflicts it does nothing.
+    """The changes that a folder sync makes to a volume, by relative path. Any conflict prevents all changes.
 
     Attributes:
-        copied: the edits of the folder.
-        removed: the edits of the folder.
-        conflicts: the files that differ, and that containers may have changed.
-        left: the files that the folder no longer has, and that stay in the volume.
-        complete: whether the lists have all paths. Each is cut at 1 MiB.
+        copied: the folder's edits that are applied to the volume.
+        removed: the folder's edits that are applied to the volume.
+        conflicts: the files that differ and that containers may have changed.
+        left: the files that were deleted from the folder but stay in the volume.
+        complete: whether the lists include all paths. Each list is truncated at 1 MiB.
         up_to_date: whether a sync would change, record and skip nothing.
-        kept: what has become of the files that were replaced or skipped; "" if there were none.
-        skipped_databases: the databases that stay as they are. They are no conflicts. At most 100 are listed.
-        replaced_databases: those that `overwrite` names. Their writers are stopped first.
+        kept: a message saying what happened to replaced or skipped files; "" if there were none.
+        skipped_databases: the databases that are left unchanged. They do not count as conflicts. At most 100 are
+            listed.
+        replaced_databases: the databases that `overwrite` names. Their writers are stopped first.
     """
 
     copied: list[str]
@@ -323,7 +334,9 @@ class SyncReport(Struct, frozen=True, kw_only=True):
 
 
 class NodeResources(Struct, frozen=True, kw_only=True):
-    """The resources of a node: cores of CPU, and bytes. Available is what the node last reported as free."""
+    """The resources of a node: CPU in cores, memory and disk in bytes. The available amounts are those that the node
+    last reported as free.
+    """
 
     cpu_total: float
     cpu_available: float
@@ -334,10 +347,10 @@ class NodeResources(Struct, frozen=True, kw_only=True):
 
 
 class _NodeFacts(Struct, frozen=True, kw_only=True):
-    """The part of a node that both the list and the details have.
+    """The node fields that the list view and the detail view share.
 
     Attributes:
-        cloud_instance: the name of the cloud instance that has become this node; null for other machines.
+        cloud_instance: the name of the cloud instance that runs this node, or null for other machines.
     """
 
     id: str
@@ -370,17 +383,17 @@ class Node(_NodeFacts, frozen=True, kw_only=True):
 
 
 class DrainRemaining(Struct, frozen=True, kw_only=True):
-    """What is still on a drained node: a container, an unmounted volume with copies, or a provider's floating
-    address.
+    """A container, unmounted replicated volume, cloud floating IP or operation that remains on a draining node.
 
     Attributes:
-        id: of the container, the name of the volume, or the address.
+        id: the container's ID, the volume's name, or the IP address.
         app: empty for a volume or an address.
-        volume: the volume with copies that it is, or whose move it waits for; else empty.
-        message: what it waits for.
+        volume: the name of the replicated volume, or of the volume whose move the container is waiting for. Otherwise
+            empty.
+        message: what it is waiting for.
         blocked: whether it will not move automatically.
         pinned: whether it is blocked by a volume on the node, so that waiting does not help.
-        operation: whether it is a migration, a restore or another operation that must end first.
+        operation: whether it is a migration, a restore or another operation that must finish first.
     """
 
     id: str
@@ -393,11 +406,11 @@ class DrainRemaining(Struct, frozen=True, kw_only=True):
 
 
 class Drain(Struct, frozen=True, kw_only=True):
-    """The progress of a drain: `done` of `total` containers are gone.
+    """The progress of a drain: `done` of `total` containers have left the node.
 
     Attributes:
-        copies: what becomes of the node's copies of other nodes' volumes, and of its undo data. The drain is done
-            although they are there, but `leave` and the deletion of a cloud machine wait for them.
+        copies: messages about the node's replicas of other nodes' volumes, and about its undo data. These do not hold
+            up the drain, but `leave` and the deletion of a cloud machine wait for them.
     """
 
     total: int
@@ -414,7 +427,7 @@ class HostPort(Struct, frozen=True, kw_only=True):
 
 
 class NodeCondition(Struct, frozen=True, kw_only=True):
-    """A problem of a node that is not lost.
+    """A problem on a node that is otherwise still in service.
 
     Attributes:
         type: ``engine_unavailable``, ``disk_full``, ``port_closed``, ``domains_closed``, ``no_isolation``,
@@ -440,8 +453,8 @@ class NodeDevice(Struct, frozen=True, kw_only=True):
 
     Attributes:
         name: its CDI name, such as ``nvidia.com/gpu=0``.
-        reserved: whether a replica has it for itself.
-        container_id: that replica, if the user may see it.
+        reserved: whether a replica has exclusive use of it.
+        container_id: the ID of that replica, if the user may see it.
     """
 
     name: str
@@ -462,12 +475,12 @@ class Capability(Struct, frozen=True, kw_only=True):
 
 
 class NodeNetwork(Struct, frozen=True, kw_only=True):
-    """The part of a node in the overlay network.
+    """A node's subnets and status in the overlay network.
 
     Attributes:
         overlay_status: ``connected``, ``degraded`` or ``disabled``.
-        overlay_message: why it is not connected.
-        capabilities: what the overlay found on the machine; empty until its daemon has looked.
+        overlay_message: why the node is not connected.
+        capabilities: the networking capabilities detected on the machine. Empty until its daemon has checked.
     """
 
     overlay_status: str
@@ -478,7 +491,7 @@ class NodeNetwork(Struct, frozen=True, kw_only=True):
 
 
 class NodeStoragePool(Struct, frozen=True, kw_only=True):
-    """Whether a node can have a storage pool, which volumes with copies need.
+    """Whether a node supports a storage pool, which replicated volumes require.
 
     Attributes:
         kind: ``path`` for a directory on btrfs, ``file`` for a file on a loop device; empty if it is not available.
@@ -504,7 +517,7 @@ class NodeDetail(_NodeFacts, frozen=True, kw_only=True):
     Attributes:
         taken_ports: published ports that another program uses.
         missing_paths: paths that containers mount and that do not exist on the node.
-        devices: those in the node's CDI files.
+        devices: the devices listed in the node's CDI files.
         conditions: the problems of the node.
         storage_pool: null until the node has reported it.
     """
@@ -522,7 +535,7 @@ class NodeDetail(_NodeFacts, frozen=True, kw_only=True):
 
 
 class OverlayNode(NodeNetwork, frozen=True, kw_only=True):
-    """The part of a node in the overlay network.
+    """A node's subnets and status in the overlay network.
 
     Attributes:
         mode: ``vxlan``, ``host-gw`` or ``off``.
@@ -533,12 +546,12 @@ class OverlayNode(NodeNetwork, frozen=True, kw_only=True):
 
 
 class Overlay(Struct, frozen=True, kw_only=True):
-    """The network between the containers of all nodes.
+    """The overlay network, which connects the containers of all nodes.
 
     Attributes:
         service_range: the virtual addresses of services.
         encryption: ``wireguard`` or ``off``.
-        subnets_total: the number of nodes for which the IPv4 ranges suffice.
+        subnets_total: the number of node subnets that fit into the IPv4 ranges.
     """
 
     ranges: list[str]
@@ -550,11 +563,12 @@ class Overlay(Struct, frozen=True, kw_only=True):
 
 
 class Component(Struct, frozen=True, kw_only=True):
-    """The health of all nodes, all containers or all services. With the status ``unknown``, the numbers are the last
-    ones that this node has learned.
+    """The combined health of all nodes, all containers or all services. If the status is ``unknown``, the numbers
+    are the last ones that this node received.
 
     Attributes:
-        unchecked: the containers that run without a check. They count as neither healthy nor unhealthy.
+        unchecked: the number of containers that run without a health check. They count as neither healthy nor
+            unhealthy.
     """
 
     status: str
@@ -565,7 +579,7 @@ class Component(Struct, frozen=True, kw_only=True):
 
 
 class FailingPart(Struct, frozen=True, kw_only=True):
-    """A part of a node's daemon that has met an unexpected error. Its alert names the object that caused the error."""
+    """A component of a node's daemon that hit an unexpected error. Its alert names the object that caused it."""
 
     node_id: str
     part: str
@@ -575,10 +589,11 @@ class Health(Struct, frozen=True, kw_only=True):
     """The health of the cluster.
 
     Attributes:
-        status: ``degraded`` while a component is not healthy, a part of a daemon fails, or an alert is critical;
-            ``unhealthy`` without a leader, or if this node's copy of the state differs from the others.
-        stale: whether the node has no leader. Then containers and services are ``unknown``, the alerts are the last
-            ones that it has learned, and only nodes that it hears by gossip count as healthy.
+        status: ``degraded`` while a component is not healthy, a component of a daemon is failing, or an alert is
+            critical; ``unhealthy`` if there is no leader, or if this node's copy of the state has diverged from the
+            others.
+        stale: whether the node has no leader. In that case containers and services are ``unknown``, the alerts are the
+            last ones that it received, and only the nodes that it hears from by gossip count as healthy.
     """
 
     status: str
@@ -598,7 +613,7 @@ class Readiness(Struct, frozen=True, kw_only=True):
 
 
 class HealthCheckResult(Struct, frozen=True, kw_only=True):
-    """A result of a health check."""
+    """The result of one health check."""
 
     timestamp: datetime
     status: str
@@ -628,7 +643,7 @@ class NodeSample(Struct, frozen=True, kw_only=True):
 
 
 class NodeHealthReport(Struct, frozen=True, kw_only=True):
-    """The health of a node with its history. Usages are percent of the whole node, null if unknown."""
+    """The health of a node with its history. Usage values are percentages of the whole node, or null if unknown."""
 
     id: str
     status: str
@@ -642,12 +657,12 @@ class NodeHealthReport(Struct, frozen=True, kw_only=True):
 
 
 class RebootPlan(Struct, frozen=True, kw_only=True):
-    """The result of the checks before a reboot.
+    """The result of the preflight checks for a rolling reboot.
 
     Attributes:
-        nodes: in the order of their reboots.
-        problems: why the reboot cannot be done. Only a dry run lists any.
-        gaps: what stops while a machine is down.
+        nodes: the node IDs, in reboot order.
+        problems: the reasons why the reboot cannot proceed. Only a dry run returns any.
+        gaps: the expected downtime: what would be unavailable while a machine is down.
     """
 
     nodes: list[str]
@@ -656,16 +671,16 @@ class RebootPlan(Struct, frozen=True, kw_only=True):
 
 
 class RebootProgress(Struct, frozen=True, kw_only=True):
-    """A rolling reboot of machines.
+    """The progress of a rolling reboot.
 
     Attributes:
-        nodes: in the order of their reboots.
-        rebooted: the nodes that are back from their reboot.
-        node_id: the node whose turn it is, or at which the reboot has ended.
-        message: what the stage waits for, or why the reboot has failed or was cancelled. It may name apps, and is empty
-            without the permission to read all containers.
-        cancelling: whether the reboot ends as soon as the node is back.
-        timeout: how long each stage may take, in seconds.
+        nodes: the node IDs, in reboot order.
+        rebooted: the nodes that have rebooted and come back.
+        node_id: the current node, or the node at which the reboot ended.
+        message: what the stage is waiting for, or why the reboot failed or was cancelled. It may name apps, so it is
+            empty without permission to read all containers.
+        cancelling: whether the reboot will end as soon as the current node is back.
+        timeout: the timeout for each stage, in seconds.
     """
 
     id: str

@@ -11,11 +11,12 @@ from hivemind.client.models.images import NodeProblem
 
 
 class AlertReceiver(Struct, frozen=True, kw_only=True):
-    """Gets the cluster's alerts, and their ends. Exactly one of the fields from `webhook` on is set.
+    """A destination that is notified when alerts are raised and resolved. Exactly one of the target fields, from
+    `webhook` to `heartbeat`, must be set.
 
     Attributes:
         min_severity: less severe alerts are not sent.
-        namespaces: only alerts about apps and other objects in these namespaces. Empty: all alerts.
+        namespaces: limits the alerts to apps and other objects in these namespaces. Empty means all alerts.
     """
 
     name: str
@@ -32,19 +33,23 @@ class AlertReceiver(Struct, frozen=True, kw_only=True):
 
 
 class ExportTest(Struct, frozen=True, kw_only=True):
-    """`taken`: whether the target has taken a test item. Otherwise `message` has the reason."""
+    """The result of sending a test span or log line to the configured backend.
+
+    Attributes:
+        taken: whether the backend accepted it. If not, `message` gives the reason.
+    """
 
     taken: bool
     message: str
 
 
 class Silence(Struct, frozen=True, kw_only=True):
-    """Receivers hear of no new alerts of this kind, or about this subject, until a time.
+    """Suppresses notifications about new alerts of a kind, or about a subject, until a given time.
 
     Attributes:
-        kind: such as ``node-lost``. Without it, alerts of all kinds.
-        subject: the name of an app, a node or a backup schedule. Without it, all of them.
-        until: a day, through which the silence holds, or a time.
+        kind: an alert kind, such as ``node-lost``. If unset, all kinds match.
+        subject: the name of an app, a node or a backup schedule. If unset, all subjects match.
+        until: a time, or a day through the end of which the silence lasts.
     """
 
     name: str
@@ -55,7 +60,11 @@ class Silence(Struct, frozen=True, kw_only=True):
 
 
 class LoggingExport(Struct, frozen=True, kw_only=True):
-    """`endpoint`: empty if no logs are sent."""
+    """The settings of the log export.
+
+    Attributes:
+        endpoint: empty if the export is disabled.
+    """
 
     endpoint: str
     index: str
@@ -65,7 +74,11 @@ class LoggingExport(Struct, frozen=True, kw_only=True):
 
 
 class MetricsExport(Struct, frozen=True, kw_only=True):
-    """`port`: 0 if the metrics have no separate port."""
+    """The settings of the unauthenticated metrics endpoint.
+
+    Attributes:
+        port: 0 if the endpoint is disabled.
+    """
 
     port: int
     path: str
@@ -73,13 +86,13 @@ class MetricsExport(Struct, frozen=True, kw_only=True):
 
 
 class NodeExport(Struct, frozen=True, kw_only=True):
-    """An export of one node.
+    """The status of one export (metrics, traces or logs) on one node.
 
     Attributes:
-        name: such as `metrics`.
-        message: the reason if it fails, otherwise details.
-        sent: how many items the other system has taken since the daemon started.
-        dropped: how many were lost.
+        name: the name of the export, such as `metrics`.
+        message: the error if the export is failing, and otherwise details about it.
+        sent: the number of items that the backend has accepted since the daemon started.
+        dropped: the number of items that were lost.
     """
 
     node_id: str
@@ -91,7 +104,11 @@ class NodeExport(Struct, frozen=True, kw_only=True):
 
 
 class TracingExport(Struct, frozen=True, kw_only=True):
-    """`endpoint`: empty if no traces are sent."""
+    """The settings of the trace export.
+
+    Attributes:
+        endpoint: empty if the export is disabled.
+    """
 
     endpoint: str
     service_name: str
@@ -100,7 +117,11 @@ class TracingExport(Struct, frozen=True, kw_only=True):
 
 
 class Observability(Struct, frozen=True, kw_only=True):
-    """The exports and their state on each node. `problems`: nodes that did not respond."""
+    """The settings of all exports, and their status on each node.
+
+    Attributes:
+        problems: the nodes that did not respond.
+    """
 
     metrics: MetricsExport
     tracing: TracingExport

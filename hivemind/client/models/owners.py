@@ -7,19 +7,21 @@ from msgspec import Struct, field
 
 
 class Owned(Struct, frozen=True, kw_only=True):
-    """An object that acts without a request.
+    """An automation: an object that acts on a user's behalf without a request.
 
     Attributes:
-        name: of the object; for image updates the app's, and for an export ``logging`` or ``tracing``.
-        namespace: null if it belongs to the whole cluster.
-        owner: the user for whom it acts; null if that user was deleted, or if it is from a version without owners.
+        name: the object's name. For image updates it is the app's name, and for an export ``logging`` or ``tracing``.
+        namespace: null if the object belongs to the whole cluster.
+        owner: the user on whose behalf it acts. Null if that user was deleted, or if the object predates ownership.
         node_power: whether it has node access.
-        granted_by: the user who has given it that power; null if there is none.
-        chosen_by: the users who have changed where it sends data or takes code from, by field; null for a deleted one.
-            It also stops when one of them is deleted or lacks the permissions.
-        responsible: the users of `owner`, `granted_by` and `chosen_by` together.
-        stopped: why it does not act, and the way out; null if it acts.
-        stops_with_owner: whether it stops when its owner is deleted. Otherwise it passes to whoever deletes the owner.
+        granted_by: the user who granted it node access, or null.
+        chosen_by: for each field that sets where it sends data or gets code from, the user who last changed that field,
+            or null if the user was deleted. The automation also stops if one of these users is deleted or lacks the
+            permissions.
+        responsible: all the users in `owner`, `granted_by` and `chosen_by`.
+        stopped: why it is stopped and how to fix that, or null if it is active.
+        stops_with_owner: whether it stops when its owner is deleted. Otherwise, the user who deletes the owner becomes
+            its new owner.
     """
 
     kind: str
@@ -35,7 +37,11 @@ class Owned(Struct, frozen=True, kw_only=True):
 
 
 class Owner(Struct, frozen=True, kw_only=True):
-    """The object with its new owner. `warnings`: if it has node access, who else can change what it runs."""
+    """An automation after a change of its owner or node access.
+
+    Attributes:
+        warnings: if the automation has node access, who else can influence what it runs.
+    """
 
     kind: str
     name: str

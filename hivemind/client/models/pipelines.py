@@ -10,12 +10,13 @@ from msgspec import Struct, field
 
 
 class Pipeline(Struct, frozen=True, kw_only=True):
-    """A pipeline.
+    """A CI/CD pipeline.
 
     Attributes:
-        last_run_status: pending, running, success, failed or canceled; null before the first run, as are the other two.
-        last_run_message: why it failed.
-        owner: the user for whom it acts; null if there is none.
+        last_run_status: pending, running, success, failed or canceled. All three `last_run_*` fields are null before
+            the first run.
+        last_run_message: why the last run failed.
+        owner: the user on whose behalf the pipeline runs, or null.
     """
 
     id: str
@@ -34,21 +35,21 @@ class Pipeline(Struct, frozen=True, kw_only=True):
 
 
 class PipelineDetail(Struct, frozen=True, kw_only=True):
-    """A pipeline with its settings.
+    """A CI/CD pipeline with its settings.
 
     Attributes:
         deployment_config: null if nothing is deployed.
-        webhook_url: gets a POST request when a run begins and when it ends; empty if there is none.
-        webhook_secret: the name of the secret that signs these requests.
-        status_config: how the git server shows the status of commits; null if it does not.
-        repository_secret: the name of the secret with the login for the repository.
-        host_key_fingerprints: of the keys that the SSH server may have; empty before the first connection.
-        poll_interval: how often the cluster polls for a new commit or tag; null for never.
-        trigger_config: what triggers a run.
-        cache_config: directories that stay between runs.
-        run_config: how long a run may take, and how many are kept.
-        steps: commands in containers; empty if `build_command` and `test_command` say them.
-        stack_config: the files of the stack that it deploys; null for the pipeline of an app.
+        webhook_url: a URL that receives a POST request when a run starts and when it ends. Empty if there is none.
+        webhook_secret: the name of the secret that signs those requests.
+        status_config: how commit statuses are reported to the git server, or null if they are not.
+        repository_secret: the name of the secret with the repository's credentials.
+        host_key_fingerprints: the fingerprints of the accepted SSH host keys. Empty before the first connection.
+        poll_interval: how often the cluster polls for a new commit or tag, or null if it does not.
+        trigger_config: the events that start a run.
+        cache_config: the directories to cache between runs.
+        run_config: the timeout of a run, and the number of runs to retain.
+        steps: the commands to run in containers. Empty if `build_command` and `test_command` are used instead.
+        stack_config: the files of the stack that it deploys. Null for an app's pipeline.
     """
 
     id: str
@@ -79,7 +80,7 @@ class PipelineDetail(Struct, frozen=True, kw_only=True):
 
 
 class Trigger(Struct, frozen=True, kw_only=True):
-    """The id of a new run."""
+    """The response to triggering a pipeline, with the ID of the new run."""
 
     pipeline_id: str
     run_id: str
@@ -87,11 +88,11 @@ class Trigger(Struct, frozen=True, kw_only=True):
 
 
 class Webhook(Struct, frozen=True, kw_only=True):
-    """The webhook of a pipeline.
+    """The push webhook of a pipeline.
 
     Attributes:
-        path: of its URL at any node.
-        secret: for the settings of the git server. It is not shown again.
+        path: the path of the webhook's URL. Any node serves it.
+        secret: the secret to enter in the git server's webhook settings. It is not shown again.
         signing_token: the same secret, in the format of a GitLab signing token.
     """
 
@@ -102,7 +103,7 @@ class Webhook(Struct, frozen=True, kw_only=True):
 
 
 class CaseCounts(Struct, frozen=True, kw_only=True):
-    """The results in JUnit reports. `failures` names some of the failed cases, with their messages."""
+    """Test counts from JUnit reports. `failures` lists some of the failed test cases with their messages."""
 
     passed: int = 0
     failed: int = 0
@@ -119,23 +120,23 @@ class RunStep(Struct, frozen=True, kw_only=True):
 
 
 class PipelineRun(Struct, frozen=True, kw_only=True):
-    """A run of a pipeline.
+    """A run of a CI/CD pipeline.
 
     Attributes:
-        number: counts the runs of the pipeline.
+        number: the run's sequence number within its pipeline.
         reason: why it started: manual, push, schedule, rerun or rollback.
         commit_hash: null until the repository has been read.
         commit_message: null until the repository has been read.
         author: null until the repository has been read.
-        tag: the tag that it builds; null for the commit of a branch.
+        tag: the git tag that it builds, or null if it builds a commit on a branch.
         status: pending, running, success, failed or canceled.
-        step: clone, the name of a step with a command, such as build or test, image or deploy.
-        message: why the run failed, or what it waits for.
-        steps: those that the run has reached.
-        tests: the results in the test reports; null if there are none.
-        image: the deployed image; empty before.
+        step: the current step: clone, image, deploy, or the name of a command step such as build or test.
+        message: why the run failed, or what it is waiting for.
+        steps: the steps that the run has reached.
+        tests: the results from the test reports, or null if there are none.
+        image: the deployed image. Empty until it is deployed.
         deployment_id: null if the run created the app.
-        node_id: the node that executes the run, and has its log; null while the run waits.
+        node_id: the node that executes the run and stores its log. Null while the run is pending.
     """
 
     id: str
@@ -161,13 +162,13 @@ class PipelineRun(Struct, frozen=True, kw_only=True):
 
 
 class PipelineLog(Struct, frozen=True, kw_only=True):
-    """Lines of the log of a run, each as ``step: text``.
+    """A chunk of a pipeline run's log. Each line has the form ``step: text``.
 
     Attributes:
-        next_offset: the value of `offset` for the lines that follow.
-        ended: whether the run has ended, so that a response without lines is the last one.
-        message: why the run failed, or what it waits for.
-        attempt: counts the nodes that the run was assigned to. Each starts a new log.
+        next_offset: the `offset` to pass to get the next chunk.
+        ended: whether the run has ended. If so, a response without lines marks the end of the log.
+        message: why the run failed, or what it is waiting for.
+        attempt: how many times the run has been assigned to a node. Each attempt starts a new log.
     """
 
     lines: list[str]

@@ -9,18 +9,18 @@ from msgspec import Struct
 
 
 class Preview(Struct, frozen=True, kw_only=True):
-    """The preview of a pull request.
+    """The preview environment of a pull request.
 
     Attributes:
-        number: of the request.
-        name: of the preview's stack, namespace, pipeline and tenant.
-        commit_hash: the request's latest commit.
-        fork: whether the request comes from a fork.
+        number: the pull request's number.
+        name: the name of the preview's stack, namespace, pipeline and tenant.
+        commit_hash: the pull request's latest commit.
+        fork: whether the pull request comes from a fork.
         status: waiting, deploying, deployed, failed, canceled, ending or ended.
-        message: what it waits for, or why it has failed or ended.
-        urls: of its apps, with that of the main one first.
-        run_id: of its latest run.
-        expires_at: when it ends unless the request gets a new commit.
+        message: what the preview is waiting for, or why it failed or ended.
+        urls: the URLs of its apps, with the main app's first.
+        run_id: the ID of its latest pipeline run.
+        expires_at: when the preview ends, unless the pull request gets a new commit.
     """
 
     number: int

@@ -23,8 +23,9 @@ class RestoreVolume(Struct, frozen=True, kw_only=True):
     """A volume whose data a restore replaces.
 
     Attributes:
-        source: the files or the dump in a recovery point, a local snapshot, the copy kept for an undo, or no data.
-        latest_commits: whether a managed database also gets the commits that were archived after the recovery point.
+        source: where the data comes from: the files or the dump in a recovery point, a local snapshot, the copy
+            retained for an undo, or nowhere.
+        latest_commits: whether a managed database also replays the commits that were archived after the recovery point.
         data_at: the time of the restored data, including those commits once they are replayed.
     """
 
@@ -42,14 +43,14 @@ class RestoreDetail(Struct, frozen=True, kw_only=True):
     """A restore of a stack.
 
     Attributes:
-        number: counts the restores of the stack, from 1.
-        message: what it waits for, or its result and what to do next.
+        number: the restore's sequence number within the stack, starting at 1.
+        message: what the restore is waiting for, or its result and what to do next.
         applied: whether it has replaced the stack's data, specs and secrets. It replaces all of them or none.
         author: null if the cluster started it.
-        point: the ID of the recovery point; null for local data.
+        point: the ID of the recovery point, or null if local data is restored.
         data_at: the time of the recovery point or snapshot.
-        undo_until: when the replaced data expires; null if the restore cannot be undone.
-        only_host_paths: whether it leaves the volumes, specs and secrets as they are.
+        undo_until: when the replaced data expires, or null if the restore cannot be undone.
+        only_host_paths: whether it restores only host paths, and leaves the volumes, specs and secrets unchanged.
     """
 
     stack: str
@@ -76,7 +77,8 @@ class RestoreStarted(Struct, frozen=True, kw_only=True):
     """The restore that a request has started or ended.
 
     Attributes:
-        action: an undo may instead `cancel` a restore, or `release` a stack that a failed restore keeps stopped.
+        action: normally `restore`. An undo may instead `cancel` a restore in progress, or `release` a stack that a
+            failed restore keeps stopped.
         changes: the objects that the restore creates, updates or deletes.
     """
 

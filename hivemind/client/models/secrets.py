@@ -13,9 +13,9 @@ class Secret(Struct, frozen=True, kw_only=True):
 
     Attributes:
         version: the newest version.
-        type: `registry` for the login to the image registry `host`, else `text`.
-        updated_at: when the description or the value was changed last.
-        last_accessed: when a container that uses the secret was started last.
+        type: `registry` for credentials for the image registry `host`, and otherwise `text`.
+        updated_at: when the description or the value last changed.
+        last_accessed: when a container that uses the secret was last started.
     """
 
     id: str
@@ -35,7 +35,7 @@ class Secret(Struct, frozen=True, kw_only=True):
 
 
 class DeployKey(Struct, frozen=True, kw_only=True):
-    """A new deploy key. `public_key` is for the settings of the repository."""
+    """A new SSH deploy key. Add `public_key` to the deploy keys of the git repository."""
 
     name: str
     public_key: str
@@ -43,7 +43,7 @@ class DeployKey(Struct, frozen=True, kw_only=True):
 
 
 class SecretDetail(Struct, frozen=True, kw_only=True):
-    """A secret and its users.
+    """A secret with its versions and the objects that use it.
 
     Attributes:
         versions: the stored versions, the newest last.
@@ -69,7 +69,7 @@ class SecretDetail(Struct, frozen=True, kw_only=True):
 
 
 class NewestVersion(Struct, frozen=True, kw_only=True):
-    """The result of a change of a secret or a config file. `version`: its newest version."""
+    """The response to updating a secret or a config file. `version` is its newest version."""
 
     name: str
     version: int

@@ -12,7 +12,7 @@ from hivemind.client.models.apps import Severities
 
 
 class Vulnerability(Struct, frozen=True, kw_only=True):
-    """A vulnerability in a package of an image. `fixed_version` is empty while there is none."""
+    """A vulnerability in a package of an image. `fixed_version` is empty if no fix is available."""
 
     id: str
     name: str
@@ -27,13 +27,13 @@ class Scan(Struct, frozen=True, kw_only=True):
     """The vulnerabilities of an image, the most severe first.
 
     Attributes:
-        compliant: whether no security policy objects to the image; `objections` has the reasons.
-        image_digest: null if the image is not from a registry.
+        compliant: whether the image passes all security policies. `objections` lists any violations.
+        image_digest: the image's digest; null if the image is not from a registry.
         node_id: the node that scanned the image.
-        database_updated_at: when the vulnerability database was made.
-        system: the distribution in the image; empty if there is none.
-        packages: how many packages were recognised.
-        warnings: what may make the result incomplete.
+        database_updated_at: when the vulnerability database was built.
+        system: the Linux distribution in the image; empty if there is none.
+        packages: the number of recognised packages.
+        warnings: reasons why the result may be incomplete.
     """
 
     image: str
@@ -52,7 +52,7 @@ class Scan(Struct, frozen=True, kw_only=True):
 
 
 class SecurityPolicy(Struct, frozen=True, kw_only=True):
-    """A security policy. `enforce`: whether it refuses images; otherwise it only warns."""
+    """A security policy for images. With `enforce`, it rejects images that violate it; otherwise it only warns."""
 
     id: str
     name: str

@@ -7,13 +7,14 @@ from msgspec import Struct, field
 
 
 class AdoptionInputs(Struct, frozen=True, kw_only=True):
-    """What a client needs before it reads the mounted files of a project to adopt.
+    """Information that a client needs before it reads the mounted files of a project to adopt.
 
     Attributes:
-        node_id: the project's node; null if the stack has services, so that nothing is adopted.
-        shared_paths: the mounted paths that other containers use, too, relative to the project's directory. Each needs
-            a volume of its own, which the adoption leaves in place.
-        images: the image of each service's container, so that it need not be built.
+        node_id: the node that runs the project; null if the stack already has services, in which case nothing is
+            adopted.
+        shared_paths: the mounted paths that other containers also use, relative to the project's directory. Each needs
+            its own volume, whose data the adoption uses in place.
+        images: the image of each service's existing container, so that the client need not build it.
     """
 
     node_id: str | None = None

@@ -11,21 +11,24 @@ from hivemind.client.models.apps import StackDeployChange
 
 
 class StackHistoryEntry(Struct, frozen=True, kw_only=True):
-    """A deploy, build, rollback or restore of a stack.
+    """A deploy, build, rollback or restore in a stack's history.
 
     Attributes:
-        number: a deploy's own number, such as ``7``. Other entries follow it as ``7.1`` and ``7.2``. It is null for a
-            build in progress, which becomes a deploy if it succeeds.
-        id: the number, or else the ID of the run. Both select the entry in paths.
-        kind: a `build` has not submitted a deploy. `recovery` is the restore of the whole cluster.
-        title: where the version comes from, such as a commit or a recovery point; or the settings that it changes.
-        message: what it waits for, or why it failed and what to do.
-        current: whether it has installed the version that the stack has now.
-        can_roll_back: whether the stack can be rolled back to it, by `POST /stacks/NAME/deploys/NUMBER/redeploy`.
+        number: for a deploy, its number, such as ``7``. The entries that follow it are numbered ``7.1``, ``7.2`` and so
+            on. Null for a build in progress, which becomes a deploy if it succeeds.
+        id: the number, or the ID of the pipeline run if there is no number. Either one identifies the entry in request
+            paths.
+        kind: `build` is a pipeline run that has not submitted a deploy. `recovery` is a restore of the whole cluster.
+        title: the origin of the version, such as a commit or a recovery point, or else the settings that the entry
+            changes.
+        message: what the entry is waiting for, or why it failed and what to do.
+        current: whether this entry installed the stack's current version.
+        can_roll_back: whether the stack can be rolled back to this entry, with `POST
+            /stacks/NAME/deploys/NUMBER/redeploy`.
         author: null if the cluster started it.
-        deploy: select its details at the routes for deploys, restores and pipeline runs.
-        restore: select its details at the routes for deploys, restores and pipeline runs.
-        run_id: select its details at the routes for deploys, restores and pipeline runs.
+        deploy: the identifiers for getting details from the routes for deploys, restores and pipeline runs.
+        restore: the identifiers for getting details from the routes for deploys, restores and pipeline runs.
+        run_id: the identifiers for getting details from the routes for deploys, restores and pipeline runs.
     """
 
     id: str
@@ -49,13 +52,13 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
 
 
 class StackHistoryLog(Struct, frozen=True, kw_only=True):
-    """Lines of the log of a history entry, each as ``step: text``.
+    """A chunk of the log of a stack history entry. Each line has the form ``step: text``.
 
     Attributes:
-        next_offset: the value of `offset` for the lines that follow.
-        ended: whether the entry has ended, so that a response without lines is the last one.
-        message: why it failed, or what it waits for.
-        attempt: counts the nodes that its build was assigned to. Each starts a new log.
+        next_offset: the `offset` to pass to get the next chunk.
+        ended: whether the entry has ended. If so, a response without lines marks the end of the log.
+        message: why the entry failed, or what it is waiting for.
+        attempt: how many times the entry's build has been assigned to a node. Each attempt starts a new log.
     """
 
     lines: list[str]

@@ -11,16 +11,18 @@ from hivemind.client.models.stacks import DeployedObject
 
 
 class OneOff(Struct, frozen=True, kw_only=True):
-    """A service that is ready to run, once the apps among `objects` are up.
+    """The spec of a one-off container, which can run once the apps in `objects` are up.
 
     Attributes:
         spec: the service as a deploy of the project would run it. Send the fields that you need to `POST /deploy`,
             under another name and without the labels.
         objects: the dependencies, and the volumes, secrets and config files that they and the service need.
-        temporary: copies of the secrets and config files that have changed, but that deployed services use. Only `spec`
-            has them, so delete them after its container.
-        image_entrypoint: those of the image, with `inspect`; empty if it has none, or cannot be read.
-        image_command: those of the image, with `inspect`; empty if it has none, or cannot be read.
+        temporary: temporary copies of changed secrets and config files whose originals deployed services still use.
+            Only `spec` uses the copies, so delete them after its container ends.
+        image_entrypoint: the image's entrypoint and command, if `inspect` was set; empty if the image has none or
+            cannot be read.
+        image_command: the image's entrypoint and command, if `inspect` was set; empty if the image has none or cannot
+            be read.
     """
 
     spec: dict[str, Any]

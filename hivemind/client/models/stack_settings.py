@@ -9,18 +9,19 @@ from msgspec import Struct, field
 
 
 class StackBuild(Struct, frozen=True, kw_only=True):
-    """How a project without a compose file is built. Null leaves a value to the detector.
+    """How to build a project that has no compose file. Null values are detected automatically.
 
     Attributes:
-        build_method: `dockerfile` is the project's own. A method also makes deploys ignore a compose file.
-        install_command: shell commands. An empty one skips its step.
-        build_command: shell commands. An empty one skips its step.
+        build_method: `dockerfile` uses the project's own Dockerfile. Setting any method also makes deploys ignore a
+            compose file.
+        install_command: shell commands. An empty command skips its step.
+        build_command: shell commands. An empty command skips its step.
         start_command: the shell command of the service `web`.
         output_folder: the folder to serve as a static site.
-        system_packages: Debian packages for the image that runs these commands.
+        system_packages: Debian packages to install in the image that runs these commands.
         publish_server_code: whether a static site includes files that look like server code.
-        ignore_env_file: whether deploys ignore the project's ``.env``, also beside a compose file.
-        secrets: the variables that the install and build steps get as build secrets.
+        ignore_env_file: whether deploys ignore the project's ``.env``, even if the project has a compose file.
+        secrets: the variables to pass to the install and build steps as build secrets.
     """
 
     build_method: str | None = None
@@ -35,11 +36,11 @@ class StackBuild(Struct, frozen=True, kw_only=True):
 
 
 class StackDatabase(Struct, frozen=True, kw_only=True):
-    """An added database.
+    """A database that was added to the stack through its settings.
 
     Attributes:
-        services: those that have its URL as `variable`.
-        password_secret: the secret with its password.
+        services: the services that receive the database's URL in `variable`.
+        password_secret: the name of the secret that holds its password.
     """
 
     name: str
@@ -51,7 +52,7 @@ class StackDatabase(Struct, frozen=True, kw_only=True):
 
 
 class StackRoute(Struct, frozen=True, kw_only=True):
-    """A route of a service. `source` and `unused` are as for a variable."""
+    """A route of a service. `source` and `unused` mean the same as in `StackVariable`."""
 
     service: str
     route: dict[str, Any]
@@ -60,11 +61,11 @@ class StackRoute(Struct, frozen=True, kw_only=True):
 
 
 class StackFieldSetting(Struct, frozen=True, kw_only=True):
-    """A saved field of a service.
+    """A service field that is saved as a setting.
 
     Attributes:
-        field: its name for `unset`, such as ``health_check`` or ``volumes./app/uploads``.
-        value: null if the setting removes the value that the files have.
+        field: the field's name as `unset` accepts it, such as ``health_check`` or ``volumes./app/uploads``.
+        value: the saved value; null if the setting removes the value from the files.
     """
 
     field: str
@@ -72,12 +73,13 @@ class StackFieldSetting(Struct, frozen=True, kw_only=True):
 
 
 class StackServiceSettings(Struct, frozen=True, kw_only=True):
-    """The other settings of a service.
+    """A service's settings other than its variables and routes.
 
     Attributes:
-        replicas: null if the files decide.
-        resources: those that settings decide.
-        spec: the spec of an added service; null for a service in the files, and for one that `extends` another.
+        replicas: the saved replica count; null if the count comes from the files.
+        resources: the resource limits and reservations that settings override.
+        spec: the spec of a service that a setting added; null for a service in the files, and for one that `extends`
+            another.
         fields: the saved fields other than variables, routes, limits and replicas.
     """
 
@@ -94,16 +96,16 @@ class StackVariable(Struct, frozen=True, kw_only=True):
     """A variable of a stack or of one of its services.
 
     Attributes:
-        service: null for a stack variable, which fills ``${NAME}`` in the files.
-        value: null if it is secret.
-        source: `secret` is a secret that the git settings name. The next deploy of the files reverts a `manual` one.
-            `database` is the URL of an added database, one of its parts, or a variable of its server. `extends` comes
-            from the service that this one extends.
-        overrides: whether the setting hides a value in the files.
-        unused: whether its service is gone, or the files do not use it.
-        expand: as it was set.
-        override_database: as it was set.
-        build: whether builds get it as a build secret.
+        service: the service; null for a stack variable, which is substituted for ``${NAME}`` in the files.
+        value: the value; null if it is secret.
+        source: where the value comes from. `secret` is a secret that the git settings refer to. `manual` is a direct
+            change, which the next deploy of the files reverts. `database` is an added database's URL, a part of that
+            URL, or a variable of its server. `extends` is inherited from the service that this one extends.
+        overrides: whether the setting overrides a value in the files.
+        unused: whether its service no longer exists, or the files do not use it.
+        expand: the options with which the variable was set.
+        override_database: the options with which the variable was set.
+        build: whether builds receive it as a build secret.
     """
 
     name: str
@@ -123,7 +125,7 @@ class StackSettings(Struct, frozen=True, kw_only=True):
 
     Attributes:
         is_generated: whether the stack was deployed without a compose file, so that `build` applies.
-        is_build_pending: whether the last deploy of the files had other build settings.
+        is_build_pending: whether the build settings have changed since the last deploy of the files.
     """
 
     name: str
@@ -137,7 +139,9 @@ class StackSettings(Struct, frozen=True, kw_only=True):
 
 
 class BuildSettings(Struct, frozen=True, kw_only=True):
-    """Each field is a separate setting, whose description is for users."""
+    """The base images of generated Dockerfiles. Each field is a separate cluster setting, and its description is
+    shown to users.
+    """
 
     node_image: Any | None = None
     python_image: Any | None = None
@@ -145,17 +149,19 @@ class BuildSettings(Struct, frozen=True, kw_only=True):
 
 
 class StackVariables(Struct, frozen=True, kw_only=True):
-    """The values with which a client fills in a stack's files. Secret ones are references, which nodes expand.
+    """The values that a client interpolates into a stack's files. Secret values are returned as references, which
+    nodes expand.
 
     Attributes:
-        database_variables: those of added databases, below `variables`. They are not part of ``.env``. A name that
-            starts with ``HIVEMIND_DB__`` fills the references to its rest that have no value and no default.
-        base_images: the settings `builds.*`, for generated Dockerfiles.
-        has_own_files: whether the stack has services from files that were not generated.
-        unset_database_urls: the usual variables for a database's URL that no setting provides. Empty after the first
+        database_variables: the variables of the databases added with `hivemind database add`. They have lower
+            precedence than `variables`, and are not part of ``.env``. A variable named ``HIVEMIND_DB__`` plus a name is
+            the fallback for references to that name that have no value and no default.
+        base_images: the `builds.*` cluster settings, which generated Dockerfiles use.
+        has_own_files: whether the stack has services defined in user-written files, as opposed to generated ones.
+        unset_database_urls: the conventional database URL variables that no setting provides. Empty after the first
             deploy of the files, because a running app may not need them.
         build: the stack's build settings.
-        build_secrets: the values for `build.secrets`, as in `variables`.
+        build_secrets: the values for `build.secrets`, in the same form as `variables`.
     """
 
     variables: dict[str, str]

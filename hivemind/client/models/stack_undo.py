@@ -9,14 +9,14 @@ from hivemind.client.models.stacks import AdoptionPlan, DeployedObject
 
 
 class StackUndo(Struct, frozen=True, kw_only=True):
-    """The result of a rollback of a whole stack.
+    """The result of rolling back a whole stack.
 
     Attributes:
-        restores: the number of the deploy to which the stack returns.
-        undoes: a sentence that names the change that is undone.
-        changes: the code, variables and fields that change.
-        keeps: the databases, volumes, domains and services that stay as they are today.
-        skips: the newer deploys that changed only what a rollback keeps.
+        restores: the number of the deploy that the stack is rolled back to.
+        undoes: a sentence that describes the change being undone.
+        changes: the code, variables and fields that the rollback changes.
+        keeps: the databases, volumes, domains and services that the rollback leaves unchanged.
+        skips: newer deploys that were skipped, because they changed only things that a rollback keeps.
     """
 
     name: str

@@ -13,20 +13,20 @@ from hivemind.client.models.jobs import Job
 
 
 class AdoptionCopy(Struct, frozen=True, kw_only=True):
-    """A volume of the stack, and in words the data that it gets."""
+    """A volume of the stack, and a description of the data that is copied into it."""
 
     volume: str
     source: str
 
 
 class AdoptionPlan(Struct, frozen=True, kw_only=True):
-    """How a deploy takes over a compose project.
+    """The plan by which a deploy takes over a running docker compose project.
 
     Attributes:
         project: the name of the compose project.
-        containers: the names of those that are stopped, and no longer start at boot.
-        host_paths: the paths of the node that the stack mounts. They are not copied, so both versions share them.
-        in_place: the volumes that stand for such paths, because other containers use these folders, too.
+        containers: the names of the containers that the deploy stops, and disables from starting at boot.
+        host_paths: the host paths that the stack mounts. They are not copied, so the project and the stack share them.
+        in_place: the volumes that refer to such host paths, because other containers also use those folders.
     """
 
     node_id: str
@@ -41,7 +41,8 @@ class FieldChange(Struct, frozen=True, kw_only=True):
     """A value that a deploy changes.
 
     Attributes:
-        field: such as ``image``, ``env.DEBUG``, ``routes[shop.example.com]``, or ``line 12`` of a config file.
+        field: the path of the value, such as ``image``, ``env.DEBUG``, ``routes[shop.example.com]``, or ``line 12`` of
+            a config file.
         old: the value in use, as text or JSON; null if there is none. Secret values are ``<hidden>``.
         new: the value after the deploy; null if the deploy removes it.
     """
@@ -52,11 +53,11 @@ class FieldChange(Struct, frozen=True, kw_only=True):
 
 
 class DeployedObject(Struct, frozen=True, kw_only=True):
-    """An object, and what the deploy does with it: create, update, start, restart, run, delete or none.
+    """One object of a deploy, and its change: create, update, start, restart, run, delete or none.
 
     Attributes:
-        deployment_id: the deployment that updates the app, which may have been running already.
-        fields: in the response to a dry run, what an update changes, compared with what runs.
+        deployment_id: the rollout that updates the app. It may already have been in progress.
+        fields: in a dry run, the fields that an update changes, compared with what is running.
     """
 
     kind: str
@@ -67,11 +68,11 @@ class DeployedObject(Struct, frozen=True, kw_only=True):
 
 
 class StackDeploySummary(Struct, frozen=True, kw_only=True):
-    """A deploy of a stack.
+    """The status of a stack deploy.
 
     Attributes:
-        number: counts the deploys of the stack, from 1.
-        message: what it waits for, or why it failed and what to do.
+        number: the deploy's sequence number within the stack, starting at 1.
+        message: what the deploy is waiting for, or why it failed and what to do.
     """
 
     number: int
@@ -80,11 +81,11 @@ class StackDeploySummary(Struct, frozen=True, kw_only=True):
 
 
 class Drift(Struct, frozen=True, kw_only=True):
-    """An object that is not as the commit's deploy has left it.
+    """An object that differs from what the commit's deploy left.
 
     Attributes:
         kind: app, job, network-policy or config-file.
-        fields: those that were changed.
+        fields: the names of the changed fields.
     """
 
     kind: str
@@ -94,10 +95,10 @@ class Drift(Struct, frozen=True, kw_only=True):
 
 
 class IgnoredFile(Struct, frozen=True, kw_only=True):
-    """A file of the repository that pushes ignore, because the stack has another build method.
+    """A file in the repository that is ignored on push, because the stack uses a different build method.
 
     Attributes:
-        format: the method that would use the file.
+        format: the build method that would use the file.
     """
 
     name: str
@@ -105,14 +106,15 @@ class IgnoredFile(Struct, frozen=True, kw_only=True):
 
 
 class StackRun(Struct, frozen=True, kw_only=True):
-    """A run of a stack's pipeline, in short.
+    """A summary of a run of a stack's pipeline.
 
     Attributes:
         status: pending, running, success, failed or canceled.
-        commit_hash: null if the run is yet to find the newest commit.
-        message: why the run failed, or what it waits for.
-        deployed_by: the deploy that has made its commit run after the run had failed, such as a change of settings.
-        warnings: what a rollback does not restore.
+        commit_hash: the commit being deployed; null if the run has not resolved the newest commit yet.
+        message: why the run failed, or what it is waiting for.
+        deployed_by: if the run failed, the number of a later deploy that got its commit running, such as a settings
+            change.
+        warnings: anything that a rollback does not restore.
     """
 
     id: str = ""
@@ -127,21 +129,25 @@ class StackRun(Struct, frozen=True, kw_only=True):
 
 
 class StackSource(Struct, frozen=True, kw_only=True):
-    """The repository that a stack follows. The pipeline of the stack's name has all settings, and the runs.
+    """The git repository from which a stack is deployed. The full settings and the runs are in the pipeline with the
+    same name as the stack.
 
     Attributes:
-        path: the folder in the repository; empty for its root.
-        owner: the user whose permissions the deploys have; null if that user was deleted.
-        commit_hash: of the version that runs; null if it is not known to be from git.
-        commit_message: of the version that runs; null if it is not known to be from git.
-        deployed_at: of the version that runs; null if it is not known to be from git.
-        rolled_back: whether a rollback or restore has returned to that commit, which then stays until the next push.
-        drifted: whether the stack differs from the result of that deploy; null before it, and during a run.
+        path: the folder in the repository. Empty for its root.
+        owner: the user with whose permissions the deploys run. Null if that user was deleted.
+        commit_hash: describe the running version. Null if that version is not known to come from git.
+        commit_message: describe the running version. Null if that version is not known to come from git.
+        deployed_at: describe the running version. Null if that version is not known to come from git.
+        rolled_back: whether a rollback or restore returned the stack to that commit. It then stays there until the next
+            push.
+        drifted: whether the stack differs from the result of that deploy. Null before the first deploy, and during a
+            run.
         drift: the objects that differ.
-        last_run: the newest run; null before the first one.
-        seen_at: when a poll or a deploy has last read the repository, to some minutes; null if none has.
-        poll_error: why the latest polls have failed; null if they have not.
-        ignored_file: what the last run has found for another build method than the stack's; null if nothing.
+        last_run: the newest run. Null before the first run.
+        seen_at: when a poll or a deploy last read the repository, accurate to a few minutes. Null if none has.
+        poll_error: why the latest polls failed, or null if they succeeded.
+        ignored_file: a file that the last run found but ignored, because it belongs to a different build method than
+            the stack's. Null if there is none.
     """
 
     repository_url: str
@@ -186,32 +192,32 @@ class StackSummary(Struct, frozen=True, kw_only=True):
 
 
 class Stack(Struct, frozen=True, kw_only=True):
-    """A stack. Its objects are in the namespace of its name.
+    """A stack. Its objects are in the namespace with the same name.
 
     Attributes:
-        status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not. It
-            is ``scaled_down`` if all are stopped, ``partly_stopped`` if some are, and ``degraded`` while the responses
-            of its domains fail or are slow. A stack from a repository without apps is ``deploying``, ``failed`` or
-            ``empty``, by its last run. One that has only settings is ``empty``. One that adopts a compose project is
-            ``deploying`` or ``failed`` until it has apps.
-        running_apps: the number of apps that run or have ended well.
-        failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
-        source: the git repository that it follows; null if it follows none.
-        urls: the addresses of its routes, without redirects; at most ten.
-        message: why its domains fail; "" if they do not.
-        protection: what all its data has against the loss of a machine: ``none``, ``backups``, ``copies`` or
-            ``copies_and_backups``; ``stateless`` if it has no data on nodes.
+        status: ``running`` if all apps are running or have completed successfully, and otherwise the status of the
+            first other app. It is ``scaled_down`` if all apps are stopped, ``partly_stopped`` if some are, and
+            ``degraded`` while responses on its domains fail or are slow. A git stack without apps is ``deploying``,
+            ``failed`` or ``empty``, depending on its last run. A stack that has only settings is ``empty``. A stack
+            that is adopting a Compose project is ``deploying`` or ``failed`` until it has apps.
+        running_apps: the number of apps that are running or have completed successfully.
+        failed_updates: the apps that the last deploy failed to update. They may still be running their old version.
+        source: the git repository that the stack is deployed from, or null.
+        urls: the URLs of up to ten of its routes, excluding redirects.
+        message: why requests to its domains fail. Empty if they do not.
+        protection: the protection against losing a machine that covers all of its data: ``none``, ``backups``,
+            ``copies`` (replication) or ``copies_and_backups``. It is ``stateless`` if the stack has no data on nodes.
         deployed_at: the start of the last deploy that changed its files, or created or updated an app.
-        last_deploy: the newest deploy; null if the stack has none on record.
-        clone_of: the stack of which it is an isolated clone; null for other stacks.
+        last_deploy: the newest deploy, or null if none is recorded.
+        clone_of: if the stack is an isolated clone, the name of the original stack. Otherwise null.
         blocks_outbound: whether it is a clone whose containers cannot reach the internet, nodes or published ports.
-        summary: one status with one sentence, which combines the other fields and the history.
-        warnings: what the stack does otherwise than its author may expect.
-        deferred: the changes that the first stage has left for the last.
-        checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to roll back.
-        deploy: the number under which `GET /stacks/NAME/deploys/NUMBER` has its progress and its result; null for a dry
-            run, and if nothing had to change.
-        adoption: how the deploy takes over a compose project; null if it does not.
+        summary: an overall status and a one-sentence explanation, derived from the other fields and the history.
+        warnings: ways in which the stack may behave differently than its author expects.
+        deferred: the changes that the first stage postponed to the last stage.
+        checkpoint: identifies this deploy for `POST /stacks/NAME/revert`; null if there is nothing to roll back.
+        deploy: the deploy's number, for reading its progress and result at `GET /stacks/NAME/deploys/NUMBER`; null for
+            a dry run, or if nothing had to change.
+        adoption: the plan for taking over a compose project; null if the deploy adopts none.
     """
 
     name: str
@@ -238,11 +244,11 @@ class Stack(Struct, frozen=True, kw_only=True):
 
 
 class StackLayerData(Struct, frozen=True, kw_only=True):
-    """Databases and upload folders that are deleted with a service's container, because no volume has them.
+    """Databases and upload folders that are not on a volume, and would be deleted with a service's container.
 
     Attributes:
-        paths: in the container.
-        message: the warning, with the commands that keep the data.
+        paths: their paths in the container.
+        message: the warning, with the commands that preserve the data.
     """
 
     service: str
@@ -251,10 +257,10 @@ class StackLayerData(Struct, frozen=True, kw_only=True):
 
 
 class StackManualChange(Struct, frozen=True, kw_only=True):
-    """A service that differs from the stack's files and settings. The next deploy of the files reverts that.
+    """A service that differs from the stack's files and settings. The next deploy of the files reverts the change.
 
     Attributes:
-        fields: such as ``image`` or ``env.DEBUG``; ``deleted`` if the service is gone.
+        fields: the fields that differ, such as ``image`` or ``env.DEBUG``, or ``deleted`` if the service is gone.
     """
 
     service: str
@@ -279,17 +285,17 @@ class StackMember(Struct, frozen=True, kw_only=True):
 
 
 class StackUnapplied(Struct, frozen=True, kw_only=True):
-    """Something that a user has asked for, and that the stack's services lack.
+    """A change that a user has requested, but that is not applied to the stack's services.
 
     Attributes:
-        kind: `commit` is the newest one, which is not deployed. `domain` is a saved domain that nothing serves.
-            `variable` is a stack variable that takes effect with the next deploy of the files. `update` is a service
-            whose update has failed. `setting` is another saved setting that no deploy has applied. `service` is a
-            worker or cron job that does not run, because the service that it extends is gone. `volume` is one that a
-            setting mounts in a service that is gone, as after a rename.
-        service: empty if it concerns the whole stack.
-        name: the commit's hash, the domain, the variable, the volume, or the fields of the update; empty if it is
-            unknown. Names of variables need the permission to read them.
+        kind: `commit` if the newest commit is not deployed. `domain` for a saved domain that nothing serves. `variable`
+            for a stack variable that takes effect with the next deploy of the files. `update` for a service whose
+            update has failed. `setting` for any other saved setting that no deploy has applied. `service` for a worker
+            or cron job that does not run because the service that it extends is gone. `volume` for a volume that a
+            setting mounts in a service that is gone, for example after a rename.
+        service: the affected service. Empty if the change concerns the whole stack.
+        name: the commit hash, the domain, the variable, the volume, or the fields of the update. Empty if unknown.
+            Variable names are shown only to users with permission to read them.
         message: the cause, and the command that fixes it.
     """
 
@@ -345,14 +351,14 @@ class StackDetail(Struct, frozen=True, kw_only=True):
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True):
-    """A compose file as it is written.
+    """The unparsed text of a compose file, with the variables and other files needed to read it.
 
     Attributes:
-        variables: the contents of the file ``.env`` beside it.
-        environment: variables that take precedence over those, as the ones of a shell.
-        overrides: the names in `files` of compose files that override `file`, each those before it.
-        files: the files that it names, by their paths relative to it. The node has no others. A path with a final slash
-            is an empty directory.
+        variables: the contents of the ``.env`` file in the same directory.
+        environment: variables that take precedence over ``.env``, as shell variables do.
+        overrides: the names in `files` of compose files that override `file`. Later files override earlier ones.
+        files: the files that the compose file refers to, by relative path. The node can read no other files. A path
+            with a trailing slash is an empty directory.
     """
 
     file: str
@@ -370,11 +376,11 @@ class WebPort(Struct, frozen=True, kw_only=True):
 
 
 class Compose(Struct, frozen=True, kw_only=True):
-    """The project in a compose file. `compose`, `source` and `variables` are those of ``PUT /stacks/{stack_name}``.
+    """A parsed compose project. Pass `compose`, `source` and `variables` to ``PUT /stacks/{stack_name}``.
 
     Attributes:
-        source: the files without those of secrets.
-        web_ports: where a domain could lead, the likeliest first. Empty if the file has domains.
+        source: the submitted files, except those that contain secrets.
+        web_ports: candidate ports to route a domain to, the most likely first. Empty if the file already has domains.
         variables: the stack variables that the file was read with.
     """
 

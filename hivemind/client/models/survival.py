@@ -9,15 +9,16 @@ from msgspec import Struct
 
 
 class Fate(Struct, frozen=True, kw_only=True):
-    """What happens to one object if one machine fails permanently.
+    """The impact on one object if one machine fails permanently.
 
     Attributes:
-        name: bare; "" for the cluster and for the domains.
-        outcome: it ``survives`` without downtime; ``moves`` to another node automatically; ``waits`` for the machine or
-            a person; is ``lost``, at least since its last backup; or the cluster cannot tell, which is ``unknown``.
-        remedy: the one change that closes the gap; "" if there is none.
-        backed_up_at: when the last successful backup of a volume started.
-        verified_at: when a backup of it was last read back and found intact.
+        name: the object's name without its namespace. Empty for the cluster and for the domains.
+        outcome: ``survives`` if there is no downtime. ``moves`` if it fails over to another node automatically.
+            ``waits`` if it is unavailable until the machine returns or a user intervenes. ``lost`` if its data is lost,
+            at least since its last backup. ``unknown`` if the cluster cannot tell.
+        remedy: the change that would remove this risk. Empty if there is none.
+        backed_up_at: for a volume, when its last successful backup started.
+        verified_at: for a volume, when a backup was last read back and found intact.
     """
 
     node_id: str
@@ -32,7 +33,9 @@ class Fate(Struct, frozen=True, kw_only=True):
 
 
 class Survival(Struct, frozen=True, kw_only=True):
-    """What stops if a machine dies, the worst first. `outcome` is the worst one, and ``survives`` if there is none."""
+    """A failure impact report: the impact of a machine failure on each object, worst first. `outcome` is the worst
+    impact, or ``survives`` if nothing is affected.
+    """
 
     outcome: str
     fates: list[Fate]

@@ -24,12 +24,12 @@ class Tenant(Struct, frozen=True, kw_only=True):
 
 
 class TenantUsage(Struct, frozen=True, kw_only=True):
-    """The use that the quotas are compared with, by the specs of what is in the namespaces.
+    """A tenant's resource usage that counts against its quotas, computed from the specs in its namespaces.
 
     Attributes:
         cpu_usage: in cores.
-        memory_usage: in bytes; `storage_usage` likewise.
-        container_count: replicas of apps, and of jobs that run or have a schedule.
+        memory_usage: in bytes, as is `storage_usage`.
+        container_count: the replicas of apps, and of jobs that are running or have a schedule.
     """
 
     tenant_id: str
@@ -42,11 +42,11 @@ class TenantUsage(Struct, frozen=True, kw_only=True):
 
 
 class TenantDetail(Struct, frozen=True, kw_only=True):
-    """A tenant with its quotas, its use and its members.
+    """A tenant with its quotas, resource usage and members.
 
     Attributes:
-        defaults: what containers and volumes get that ask for nothing.
-        members: user id → role in the namespaces.
+        defaults: the resource defaults for containers and volumes that specify none.
+        members: maps each member's user ID to their role in the tenant's namespaces.
     """
 
     id: str

@@ -7,11 +7,11 @@ from msgspec import Struct, field
 
 
 class ParsedVariables(Struct, frozen=True, kw_only=True):
-    """The variables in their order.
+    """The parsed variables, in file order.
 
     Attributes:
-        warnings: name the lines that lose a part of their text.
-        expand: the variables whose values name one of `keep`. Set them with `expand`.
+        warnings: one message for each line whose text was partly dropped.
+        expand: the variables whose values refer to a name in `keep`. Set them with the `expand` option.
     """
 
     variables: dict[str, str]

@@ -12,9 +12,10 @@ class VolumeFile(Struct, frozen=True, kw_only=True):
     """A file in a volume.
 
     Attributes:
-        size: in bytes.
-        version: changes with the file. An upload that names it fails if the file has changed since.
-        target: of a link; links are never followed.
+        size: the size in bytes.
+        version: a value that changes whenever the file does. An upload that passes it fails if the file has changed
+            since.
+        target: the target of a symbolic link. Links are never followed.
     """
 
     name: str
@@ -26,7 +27,9 @@ class VolumeFile(Struct, frozen=True, kw_only=True):
 
 
 class VolumeDirectory(Struct, frozen=True, kw_only=True):
-    """A directory of a volume. `files` has at most 5,000 of `total`: the directories first, then by name."""
+    """A directory listing of a volume. `files` has at most 5,000 of the `total` entries, with directories first, and
+    then sorted by name.
+    """
 
     path: str
     files: list[VolumeFile]
@@ -34,7 +37,7 @@ class VolumeDirectory(Struct, frozen=True, kw_only=True):
 
 
 class UploadedFile(Struct, frozen=True, kw_only=True):
-    """The file after an upload. `message` says whether the data from before is kept."""
+    """The response to a file upload. `message` says whether the previous data is retained."""
 
     file: VolumeFile
     message: str

@@ -11,13 +11,13 @@ from hivemind.client.models.nodes import VolumeCopy
 
 
 class Promotion(Struct, frozen=True, kw_only=True):
-    """A request to promote a replica. `replication` of the volume shows its progress and its result.
+    """The response to promoting a volume replica. The volume's `replication` field shows the progress and result.
 
     Attributes:
-        former_node_id: the writer that is replaced.
-        copies: as they were before the request.
-        loss: what the promotion loses, in words.
-        warnings: what must be checked first.
+        former_node_id: the writer node that is being replaced.
+        copies: the volume's replicas before the request.
+        loss: a description of the data that the promotion loses.
+        warnings: things to check before promoting.
     """
 
     name: str
@@ -30,14 +30,14 @@ class Promotion(Struct, frozen=True, kw_only=True):
 
 
 class Replacement(Struct, frozen=True, kw_only=True):
-    """What an operation would do to the data of a volume.
+    """A preview of how a restore, rollback, reset or undo would affect a volume's data.
 
     Attributes:
-        source: the name of the backup or the snapshot, or the id of the kept copy, that the operation uses.
+        source: the name of the backup or snapshot, or the ID of the retained copy, that the operation would use.
         data_at: the time of the data in `source`.
-        loses_data: whether the volume has data, which the operation replaces.
-        is_kept: whether that data is kept.
-        message: all of this in sentences.
+        loses_data: whether the volume has data that the operation would replace.
+        is_kept: whether the replaced data would be retained.
+        message: a human-readable summary of these fields.
     """
 
     name: str
@@ -50,10 +50,10 @@ class Replacement(Struct, frozen=True, kw_only=True):
 
 
 class UnreplicatedCounts(Struct, frozen=True, kw_only=True):
-    """The numbers of files whose last change did not reach the replica that took over.
+    """The numbers of files whose last change had not reached the replica that was promoted in a failover.
 
     Attributes:
-        missing: files that only the kept copy has.
+        missing: files that exist only in the retained copy.
     """
 
     missing: int
@@ -62,19 +62,22 @@ class UnreplicatedCounts(Struct, frozen=True, kw_only=True):
 
 
 class KeptCopy(Struct, frozen=True, kw_only=True):
-    """A copy of a volume's data that is not in use, and that stays until a user restores or deletes it, or it
-    expires.
+    """A retained copy of a volume's data that is no longer in use. It is kept until a user restores or deletes it,
+    or until it expires.
 
     Attributes:
-        volume: the volume that had the data. It may no longer exist.
+        volume: the volume that the data belonged to. It may no longer exist.
         status: `present`, or `unreachable` while the node is offline or has not reported the copy.
-        reason: why the copy is not in use.
-        bytes: the size of its files; null until the node has measured it.
-        changed_at: the time of the newest change in it.
-        expires_at: when the copy is deleted at the latest; null unless it is for an undo, or was fully replicated.
+        reason: why the copy is no longer in use.
+        bytes: the size of its files. Null until the node has measured it.
+        changed_at: the time of its most recent change.
+        expires_at: the latest time at which the copy is deleted. Null unless it is kept for an undo, or was fully
+            replicated.
         is_undo: whether `POST /volumes/{volume_name}/undo` restores this copy.
-        is_partial: whether it has only the files that a deploy or its undo changed. Only an undo can restore it.
-        unreplicated: null unless the copy is from a failover, and its node has compared it.
+        is_partial: whether it has only the files that a deploy, or the undo of one, changed. Only an undo can restore
+            such a copy.
+        unreplicated: the changes that were lost in a failover. Null unless the copy is from a failover and its node has
+            compared the files.
     """
 
     id: str
@@ -94,11 +97,11 @@ class KeptCopy(Struct, frozen=True, kw_only=True):
 
 
 class KeptFile(Struct, frozen=True, kw_only=True):
-    """A file, link or empty directory whose last change did not reach the replica that took over.
+    """A file, link or empty directory whose last change was not replicated before a failover.
 
     Attributes:
-        change: `missing` if only the kept copy has it, `modified` if the copy has another version, or `deleted`.
-        recoverable: whether it is missing, and neither a part of a database nor a lock file.
+        change: `missing` if only the kept copy has it, `modified` if the copy has a different version, or `deleted`.
+        recoverable: whether it can be copied back: it is `missing`, and is neither part of a database nor a lock file.
     """
 
     path: str
@@ -109,14 +112,23 @@ class KeptFile(Struct, frozen=True, kw_only=True):
 
 
 class KeptFileList(Struct, frozen=True, kw_only=True):
-    """`files` has at most 5,000 of `total`: the recoverable ones first, then by path."""
+    """The unreplicated changes in a kept copy.
+
+    Attributes:
+        files: at most 5,000 changes, the recoverable ones first, then sorted by path.
+        total: the total number of changes.
+    """
 
     files: list[KeptFile]
     total: int
 
 
 class RecoveredFiles(Struct, frozen=True, kw_only=True):
-    """`recovered` is the number of files that the volume has again."""
+    """The result of recovering files from a kept copy.
+
+    Attributes:
+        recovered: the number of files that were copied back into the volume.
+    """
 
     recovered: int
     message: str

@@ -23,8 +23,7 @@ func (c *Client) Address(ctx context.Context, address string) (*types.FloatingAd
 	return one[types.FloatingAddress](ctx, c, get, "/addresses/"+part(address), nil)
 }
 
-// DeleteAddress deletes a floating IP address. Its node releases it; an address of a cloud provider stays in the
-// account.
+// DeleteAddress deletes a floating IP address.
 func (c *Client) DeleteAddress(ctx context.Context, address string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/addresses/"+part(address), nil)
 }

@@ -18,8 +18,7 @@ func (c *Client) Alert(ctx context.Context, id string) (*types.Alert, error) {
 	return one[types.Alert](ctx, c, get, "/alerts/"+part(id), nil)
 }
 
-// AcknowledgeAlert acknowledges an alert. It is resolved only when its cause ends, except disk-reverted, which is
-// resolved now.
+// AcknowledgeAlert acknowledges an alert.
 func (c *Client) AcknowledgeAlert(ctx context.Context, id string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/alerts/"+part(id)+"/acknowledge", nil)
 }

@@ -23,7 +23,7 @@ func (c *Client) App(ctx context.Context, name string) (*types.AppDetail, error)
 	return one[types.AppDetail](ctx, c, get, "/apps/"+part(name), nil)
 }
 
-// DeleteApp deletes an app with its containers.
+// DeleteApp deletes an app and its containers.
 func (c *Client) DeleteApp(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/apps/"+part(name), nil)
 }
@@ -37,12 +37,12 @@ func (c *Client) Scale(ctx context.Context, name string, replicas int) (*types.S
 	return one[types.ScaleResult](ctx, c, post, "/scale", body)
 }
 
-// StopApp stops the containers of an app. The app keeps its settings, and its number of replicas for the next start.
+// StopApp stops an app's containers.
 func (c *Client) StopApp(ctx context.Context, name string) (*types.ScaleResult, error) {
 	return one[types.ScaleResult](ctx, c, post, "/apps/"+part(name)+"/stop", nil)
 }
 
-// StartApp starts a stopped app with as many replicas as before, or replace the replicas that have exited or failed.
+// StartApp starts a stopped app with its previous replica count, or replace replicas that have exited or failed.
 func (c *Client) StartApp(ctx context.Context, name string) (*types.ScaleResult, error) {
 	return one[types.ScaleResult](ctx, c, post, "/apps/"+part(name)+"/start", nil)
 }

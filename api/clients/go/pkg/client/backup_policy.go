@@ -13,7 +13,7 @@ func (c *Client) BackupPolicy(ctx context.Context) (*types.BackupPolicyDetail, e
 	return one[types.BackupPolicyDetail](ctx, c, get, "/backups/policy", nil)
 }
 
-// InitBackups creates or open a repository, test it from all nodes, and back up everything to it from now on.
+// InitBackups sets up the backup repository.
 func (c *Client) InitBackups(ctx context.Context, backupPolicy *types.BackupPolicy) (*types.BackupPolicyDetail, error) {
 	return one[types.BackupPolicyDetail](ctx, c, put, "/backups/policy", backupPolicy)
 }
@@ -25,12 +25,12 @@ func (c *Client) UpdateBackupPolicy(
 	return one[types.BackupPolicyDetail](ctx, c, patch, "/backups/policy", backupPolicy)
 }
 
-// DeleteBackupPolicy stops all backups, and disconnect the repository. Its contents are kept.
+// DeleteBackupPolicy stops all backups and disconnect the repository. Its contents are kept.
 func (c *Client) DeleteBackupPolicy(ctx context.Context) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/backups/policy", nil)
 }
 
-// ChangeBackupPassphrase changes the passphrase of the repository, for all its recovery points.
+// ChangeBackupPassphrase changes the backup repository's passphrase. This applies to all its recovery points.
 func (c *Client) ChangeBackupPassphrase(ctx context.Context, passphrase string) (*types.Done, error) {
 	body := struct {
 		Passphrase string `json:"passphrase"`

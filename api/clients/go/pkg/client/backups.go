@@ -48,7 +48,7 @@ func (c *Client) StoredBackups(ctx context.Context, name string, query Query) (*
 	return list[types.StoredBackup](ctx, c, "/backup-schedules/"+part(name)+"/backups", "backups", query)
 }
 
-// StackBackups lists the last good backup of each stack, and the data that has none.
+// StackBackups lists each stack's last successful backup, and any data that is not backed up.
 func (c *Client) StackBackups(ctx context.Context, query Query) (*Page[types.StackBackup], error) {
 	return list[types.StackBackup](ctx, c, "/backups/stacks", "stacks", query)
 }
@@ -73,8 +73,7 @@ func (c *Client) RunBackups(ctx context.Context, stacks []string) (*types.Reques
 	return one[types.RequestedBackups](ctx, c, post, "/backups/run", body)
 }
 
-// RecoveryPoints lists the recovery points in the repository, newest first, also those of deleted stacks and other
-// clusters.
+// RecoveryPoints lists the recovery points in the backup repository, newest first.
 func (c *Client) RecoveryPoints(ctx context.Context, query Query) (*Page[types.RecoveryPoint], error) {
 	return list[types.RecoveryPoint](ctx, c, "/backups/points", "points", query)
 }
@@ -84,12 +83,12 @@ func (c *Client) DeleteRecoveryPoint(ctx context.Context, name, pointID string) 
 	return one[types.Done](ctx, c, remove, "/backups/stacks/"+part(name)+"/points/"+part(pointID), nil)
 }
 
-// PinRecoveryPoint keeps a recovery point until it is unpinned, whatever the retention says.
+// PinRecoveryPoint pins a recovery point, so that it is kept regardless of the retention policy.
 func (c *Client) PinRecoveryPoint(ctx context.Context, name, pointID string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/backups/stacks/"+part(name)+"/points/"+part(pointID)+"/pin", nil)
 }
 
-// UnpinRecoveryPoint lets a recovery point expire like any other.
+// UnpinRecoveryPoint unpins a recovery point, so that the retention policy applies to it again.
 func (c *Client) UnpinRecoveryPoint(ctx context.Context, name, pointID string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/backups/stacks/"+part(name)+"/points/"+part(pointID)+"/unpin", nil)
 }

@@ -13,23 +13,23 @@ func (c *Client) SearchTemplates(ctx context.Context) (*types.Templates, error) 
 	return one[types.Templates](ctx, c, get, "/catalog/templates", nil)
 }
 
-// Template gets a template with its variables and images, and the node access, ports and external volumes it requires.
+// Template gets a template.
 func (c *Client) Template(ctx context.Context, name string) (*types.TemplateDetail, error) {
 	return one[types.TemplateDetail](ctx, c, get, "/catalog/templates/"+part(name), nil)
 }
 
-// InstallTemplate installs a template as a stack, or update such a stack, with its passwords and the user's changes
-// kept.
+// InstallTemplate installs a template as a stack, or update such a stack.
 func (c *Client) InstallTemplate(ctx context.Context, catalog *types.TemplateInstall) (*types.Installation, error) {
 	return one[types.Installation](ctx, c, post, "/catalog/install", catalog)
 }
 
-// TemplateStacks lists the stacks that were installed from templates, and whether they have newer templates or images.
+// TemplateStacks lists the stacks installed from templates, and whether newer templates or images are available.
 func (c *Client) TemplateStacks(ctx context.Context) (*types.TemplateStacks, error) {
 	return one[types.TemplateStacks](ctx, c, get, "/catalog/installed", nil)
 }
 
-// UpgradeTemplateStack upgrades a stack from a template to the newest images of its tags. Its settings are unchanged.
+// UpgradeTemplateStack upgrades a stack installed from a template to the newest images of its tags. Its settings are
+// unchanged.
 func (c *Client) UpgradeTemplateStack(
 	ctx context.Context, catalog *types.TemplateUpgrade,
 ) (*types.TemplateUpgrade, error) {

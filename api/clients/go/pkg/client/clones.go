@@ -8,21 +8,19 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// RollBackStackData rolls back a deploy together with its data migration. Later writes are removed, but kept for an
-// undo.
+// RollBackStackData rolls back a deploy together with its data migration.
 func (c *Client) RollBackStackData(
 	ctx context.Context, name string, clone *types.DataRollback,
 ) (*types.RestoreStarted, error) {
 	return one[types.RestoreStarted](ctx, c, post, "/stacks/"+part(name)+"/rollback-data", clone)
 }
 
-// CloneStack copies a stack with its secrets and data into an isolated namespace. The response is a restore of the new
-// stack.
+// CloneStack clones a stack, with its secrets and data, into an isolated namespace.
 func (c *Client) CloneStack(ctx context.Context, name string, clone *types.StackClone) (*types.RestoreStarted, error) {
 	return one[types.RestoreStarted](ctx, c, post, "/stacks/"+part(name)+"/clone", clone)
 }
 
-// VerifyBackups tests backups now: each stack is restored as an isolated clone, started, checked and deleted.
+// VerifyBackups tests backups now.
 func (c *Client) VerifyBackups(
 	ctx context.Context, stacks []string, point string,
 ) (*types.RequestedRestoreTests, error) {

@@ -21,7 +21,7 @@ func (c *Client) TransferLeader(ctx context.Context, node string) (*types.Leader
 	return one[types.LeaderChanged](ctx, c, post, "/cluster/transfer-leader", body)
 }
 
-// CorrectTimestamps sets back the timestamps that a wrong clock has dated in the future.
+// CorrectTimestamps corrects stored timestamps that are in the future because a clock was wrong.
 func (c *Client) CorrectTimestamps(ctx context.Context) (*types.TimestampCorrection, error) {
 	return one[types.TimestampCorrection](ctx, c, post, "/cluster/correct-timestamps", nil)
 }
@@ -46,7 +46,7 @@ func (c *Client) GossipKeys(ctx context.Context, query Query) (*Page[types.Gossi
 	return list[types.GossipKey](ctx, c, "/cluster/keys", "keys", query)
 }
 
-// InstallGossipKey installs a gossip key (32 bytes in base64) on all members, by default a new one.
+// InstallGossipKey installs a gossip key on all members.
 func (c *Client) InstallGossipKey(ctx context.Context, key string) (*types.GossipKeyChanged, error) {
 	body := struct {
 		Key string `json:"key,omitempty"`
@@ -54,7 +54,7 @@ func (c *Client) InstallGossipKey(ctx context.Context, key string) (*types.Gossi
 	return one[types.GossipKeyChanged](ctx, c, post, "/cluster/keys", body)
 }
 
-// UseGossipKey encrypts gossip with an installed key.
+// UseGossipKey makes all members encrypt gossip with an installed key.
 func (c *Client) UseGossipKey(ctx context.Context, fingerprint string) (*types.GossipKeyChanged, error) {
 	return one[types.GossipKeyChanged](ctx, c, post, "/cluster/keys/"+part(fingerprint)+"/use", nil)
 }
@@ -79,7 +79,7 @@ func (c *Client) RotateSecretsKey(ctx context.Context) (*types.GossipKeyChanged,
 	return one[types.GossipKeyChanged](ctx, c, post, "/cluster/rotate-secrets-key", nil)
 }
 
-// LongOperations lists the deploys, migrations, restores, upgrades and moves in progress, and what waits for them.
+// LongOperations lists long-running operations.
 func (c *Client) LongOperations(ctx context.Context, query Query) (*Page[types.LongOperation], error) {
 	return list[types.LongOperation](ctx, c, "/operations", "operations", query)
 }

@@ -24,7 +24,7 @@ func (c *Client) ConfigFile(ctx context.Context, name string) (*types.ConfigFile
 	return one[types.ConfigFileDetail](ctx, c, get, "/config-files/"+part(name), nil)
 }
 
-// UpdateConfigFile updates the description of a config file, or its contents, which creates a new version.
+// UpdateConfigFile updates a config file's description or contents.
 func (c *Client) UpdateConfigFile(
 	ctx context.Context, name string, configFile *types.ConfigFileChange,
 ) (*types.NewestVersion, error) {

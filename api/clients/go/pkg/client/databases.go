@@ -31,7 +31,7 @@ func (c *Client) RestoreDatabase(
 	return one[types.DatabaseRestore](withoutTimeLimit(ctx), c, post, "/databases/"+part(name)+"/restore", body)
 }
 
-// UpgradeDatabase starts the upgrade of a database to a later major version and image. The request returns immediately.
+// UpgradeDatabase starts a major version upgrade of a database. The request returns immediately.
 func (c *Client) UpgradeDatabase(ctx context.Context, name, image string, check bool) (*types.DatabaseUpgrade, error) {
 	body := struct {
 		Image string `json:"image"`

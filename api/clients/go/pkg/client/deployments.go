@@ -35,18 +35,17 @@ func (c *Client) ExecuteDeployment(ctx context.Context, id string) (*types.Done,
 	return one[types.Done](ctx, c, post, "/deployments/"+part(id)+"/execute", nil)
 }
 
-// RollbackDeployment rolls a deployment back.
+// RollbackDeployment rolls back a deployment.
 func (c *Client) RollbackDeployment(ctx context.Context, id string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/deployments/"+part(id)+"/rollback", nil)
 }
 
-// DismissDeployment dismisses the failure of a deployment, which resolves the alert rollout-failed. The app is
-// unchanged.
+// DismissDeployment dismisses the failure of a deployment.
 func (c *Client) DismissDeployment(ctx context.Context, deploymentID string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/deployments/"+part(deploymentID)+"/dismiss", nil)
 }
 
-// PromoteDeployment continues a deployment that waits for promotion. An A/B test needs the name of the winning variant.
+// PromoteDeployment promotes a deployment that is waiting for promotion.
 func (c *Client) PromoteDeployment(ctx context.Context, id, variant string) (*types.Done, error) {
 	body := struct {
 		Variant string `json:"variant,omitempty"`
@@ -54,7 +53,7 @@ func (c *Client) PromoteDeployment(ctx context.Context, id, variant string) (*ty
 	return one[types.Done](ctx, c, post, "/deployments/"+part(id)+"/promote", body)
 }
 
-// UpdateApp replaces the spec of an app. Its update_strategy rolls the change out.
+// UpdateApp replaces an app's spec. The change is rolled out according to its update_strategy.
 func (c *Client) UpdateApp(ctx context.Context, deployment *types.Deployment) (*types.UpdateResult, error) {
 	return one[types.UpdateResult](ctx, c, put, "/apps/"+part(qualified(deployment.Namespace, deployment.Name)), deployment)
 }
@@ -64,7 +63,7 @@ func (c *Client) AppHistory(ctx context.Context, name string, query Query) (*Pag
 	return list[types.Revision](ctx, c, "/apps/"+part(name)+"/history", "revisions", query)
 }
 
-// RollbackApp rolls an app back to a revision of its history, by default to the previous one.
+// RollbackApp rolls back an app to a revision in its history, by default the previous one.
 func (c *Client) RollbackApp(ctx context.Context, name string, to int) (*types.UpdateResult, error) {
 	body := struct {
 		To int `json:"to,omitempty"`

@@ -8,7 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// Domains lists the domains of the apps that you can view. With namespace, other apps of these domains are omitted.
+// Domains lists the domains of the apps that you can view.
 func (c *Client) Domains(ctx context.Context, query Query) (*Page[types.Domain], error) {
 	return list[types.Domain](ctx, c, "/domains", "domains", query)
 }
@@ -18,7 +18,7 @@ func (c *Client) Domain(ctx context.Context, domain string) (*types.DomainDetail
 	return one[types.DomainDetail](ctx, c, get, "/domains/"+part(domain), nil)
 }
 
-// UpdateDomain turns a domain's maintenance mode on or off, or set its page, for all of its apps that you can view.
+// UpdateDomain sets a domain's maintenance mode or its maintenance page.
 func (c *Client) UpdateDomain(
 	ctx context.Context, domain string, maintenance bool, page string,
 ) (*types.DomainDetail, error) {

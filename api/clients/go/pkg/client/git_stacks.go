@@ -8,8 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// FollowRepository deploys a stack from a git repository now and on each push, with your permissions. Replaces earlier
-// settings.
+// FollowRepository deploys a stack from a git repository, now and on each push.
 func (c *Client) FollowRepository(
 	ctx context.Context, name string, gitStack *types.StackSource,
 ) (*types.StackRun, error) {
@@ -17,13 +16,12 @@ func (c *Client) FollowRepository(
 	return one[types.StackRun](ctx, c, put, "/stacks/"+part(name)+"/source", body)
 }
 
-// DetachStack disconnects a stack from its repository. The apps keep running; the stack's pipeline is deleted with its
-// runs.
+// DetachStack disconnects a stack from its git repository.
 func (c *Client) DetachStack(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/stacks/"+part(name)+"/source", nil)
 }
 
-// RollBackStack redeploys an earlier commit with the current variables. It stays deployed until the next push.
+// RollBackStack rolls back a git stack to an earlier commit.
 func (c *Client) RollBackStack(ctx context.Context, name, commit string) (*types.StackRun, error) {
 	body := struct {
 		Commit string `json:"commit,omitempty"`

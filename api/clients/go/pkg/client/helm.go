@@ -13,14 +13,14 @@ func (c *Client) HelmRepositories(ctx context.Context, query Query) (*Page[types
 	return list[types.HelmRepository](ctx, c, "/helm/repositories", "repositories", query)
 }
 
-// AddRepository adds a Helm repository, or change its credentials, which are stored as a secret in namespace default.
+// AddRepository adds a Helm repository, or change its credentials.
 func (c *Client) AddRepository(
 	ctx context.Context, helmRepository *types.HelmRepository,
 ) (*types.HelmRepository, error) {
 	return one[types.HelmRepository](ctx, c, post, "/helm/repositories", without(helmRepository, "message"))
 }
 
-// RemoveRepository removes a Helm repository. Its releases stay.
+// RemoveRepository removes a Helm repository. Releases installed from it are kept.
 func (c *Client) RemoveRepository(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/helm/repositories/"+part(name), nil)
 }
@@ -58,22 +58,22 @@ func (c *Client) Release(ctx context.Context, name string) (*types.HelmReleaseDe
 	return one[types.HelmReleaseDetail](ctx, c, get, "/helm/releases/"+part(name), nil)
 }
 
-// UpgradeHelm upgrades a release to another version or other values of its chart.
+// UpgradeHelm upgrades a release to another chart version or to new values.
 func (c *Client) UpgradeHelm(ctx context.Context, name string, helm *types.HelmUpgrade) (*types.HelmRelease, error) {
 	return one[types.HelmRelease](ctx, c, put, "/helm/releases/"+part(name), helm)
 }
 
-// RollbackHelm rolls a release back to an earlier revision, which creates a new revision.
+// RollbackHelm rolls back a release to an earlier revision. This creates a new revision.
 func (c *Client) RollbackHelm(ctx context.Context, name string, helm *types.HelmRollback) (*types.HelmRelease, error) {
 	return one[types.HelmRelease](ctx, c, post, "/helm/releases/"+part(name)+"/rollback", helm)
 }
 
-// TestHelm runs the tests of a release: the hooks of its chart for the event test.
+// TestHelm runs a release's tests, which are its chart's hooks for the event test.
 func (c *Client) TestHelm(ctx context.Context, name string, helm *types.HelmTest) (*types.HelmRelease, error) {
 	return one[types.HelmRelease](ctx, c, post, "/helm/releases/"+part(name)+"/test", helm)
 }
 
-// UninstallHelm deletes the apps, jobs, secrets and config files of a release. Its volumes stay.
+// UninstallHelm uninstalls a release.
 func (c *Client) UninstallHelm(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/helm/releases/"+part(name), nil)
 }

@@ -13,7 +13,7 @@ func (c *Client) Images(ctx context.Context, query Query) (*Page[types.Image], e
 	return list[types.Image](ctx, c, "/images", "images", query)
 }
 
-// Pulls lists the image pulls that have started, with their progress.
+// Pulls lists the image pulls in progress.
 func (c *Client) Pulls(ctx context.Context, query Query) (*Page[types.Pull], error) {
 	return list[types.Pull](ctx, c, "/images/pulls", "pulls", query)
 }

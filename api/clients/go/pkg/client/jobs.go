@@ -13,7 +13,7 @@ func (c *Client) Jobs(ctx context.Context, query Query) (*Page[types.Job], error
 	return list[types.Job](ctx, c, "/jobs", "jobs", query)
 }
 
-// CreateJob creates a job. Without a schedule, it runs once, immediately.
+// CreateJob creates a job. A job without a schedule runs once, immediately.
 func (c *Client) CreateJob(ctx context.Context, job *types.JobSpec) (*types.JobAnswer, error) {
 	return one[types.JobAnswer](ctx, c, post, "/jobs", job)
 }
@@ -28,7 +28,7 @@ func (c *Client) UpdateJob(ctx context.Context, job *types.JobSpec) (*types.JobA
 	return one[types.JobAnswer](ctx, c, put, "/jobs/"+part(qualified(job.Namespace, job.Name)), job)
 }
 
-// DeleteJob deletes a job with its runs and their logs.
+// DeleteJob deletes a job, including its runs and their logs.
 func (c *Client) DeleteJob(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/jobs/"+part(name), nil)
 }
@@ -63,7 +63,7 @@ func (c *Client) StopRun(ctx context.Context, job, id string) (*types.Done, erro
 	return one[types.Done](ctx, c, post, "/jobs/"+part(job)+"/runs/"+part(id)+"/stop", nil)
 }
 
-// DeleteRun deletes a finished run with its logs.
+// DeleteRun deletes a finished run and its logs.
 func (c *Client) DeleteRun(ctx context.Context, job, id string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/jobs/"+part(job)+"/runs/"+part(id), nil)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// RotateJoinToken rotates the cluster's join token. Nodes can no longer join with the old one or with cluster_secret.
+// RotateJoinToken rotates the cluster's join token.
 func (c *Client) RotateJoinToken(ctx context.Context) (*types.RotatedJoinToken, error) {
 	return one[types.RotatedJoinToken](ctx, c, post, "/cluster/token/rotate", nil)
 }
@@ -18,13 +18,13 @@ func (c *Client) JoinTokens(ctx context.Context, query Query) (*Page[types.JoinT
 	return list[types.JoinToken](ctx, c, "/cluster/join-tokens", "join_tokens", query)
 }
 
-// CreateJoinToken creates a join token with an expiry or a limit on its uses. Only this response contains it.
+// CreateJoinToken creates a join token with an expiry or a maximum number of uses.
 func (c *Client) CreateJoinToken(ctx context.Context, joinToken *types.JoinToken) (*types.CreatedJoinToken, error) {
 	body := without(joinToken, "created_at", "created_by", "expires_at", "id", "used_by")
 	return one[types.CreatedJoinToken](ctx, c, post, "/cluster/join-tokens", body)
 }
 
-// DeleteJoinToken revokes a join token. Nodes that have joined with it stay.
+// DeleteJoinToken revokes a join token.
 func (c *Client) DeleteJoinToken(ctx context.Context, tokenID string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/cluster/join-tokens/"+part(tokenID), nil)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// CreateRouteLogin logs in to an app whose route has login. The session there ends with the token of this request.
+// CreateRouteLogin logs in to an app whose route has login set. The app session ends when this request's token does.
 func (c *Client) CreateRouteLogin(ctx context.Context, ticket string) (*types.AppLogin, error) {
 	body := struct {
 		Ticket string `json:"ticket"`

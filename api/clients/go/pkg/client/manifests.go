@@ -8,8 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// ApplyManifests creates or update the apps, jobs, volumes, secrets and config files that Kubernetes manifests
-// describe.
+// ApplyManifests applies Kubernetes manifests.
 func (c *Client) ApplyManifests(ctx context.Context, manifest *types.Manifests) (*types.Manifests, error) {
 	body := without(manifest, "checkpoint", "deferred", "deploy", "message", "warnings")
 	return one[types.Manifests](ctx, c, post, "/manifests", body)

@@ -8,13 +8,12 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// CheckStackName checks whether a name is free for a new stack, and get the domain that the cluster offers it.
+// CheckStackName checks whether a stack name is available, and get a suggested domain.
 func (c *Client) CheckStackName(ctx context.Context, name string) (*types.StackName, error) {
 	return one[types.StackName](ctx, c, get, "/stacks/"+part(name)+"/availability", nil)
 }
 
-// InspectRepository reads a git repository, and get its branch, build method, ports and missing variables. Nothing is
-// stored.
+// InspectRepository previews a deploy from a git repository.
 func (c *Client) InspectRepository(
 	ctx context.Context, name string, newStack *types.RepositoryInspection,
 ) (*types.RepositoryInspection, error) {

@@ -19,13 +19,12 @@ func (c *Client) Node(ctx context.Context, id string) (*types.NodeDetail, error)
 	return one[types.NodeDetail](ctx, c, get, "/nodes/"+part(id), nil)
 }
 
-// RemoveNode removes a node from the cluster. With force, even if it has containers or writes replicated volumes.
+// RemoveNode removes a node from the cluster.
 func (c *Client) RemoveNode(ctx context.Context, id string, force bool) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/nodes/"+part(id)+"?force="+strconv.FormatBool(force), nil)
 }
 
-// LockOutNode removes a node if it is still a member, and rotate the join token and the keys it knows. All sessions
-// end.
+// LockOutNode removes a node and rotate the credentials that it knows.
 func (c *Client) LockOutNode(ctx context.Context, nodeID string, force bool) (*types.Done, error) {
 	body := struct {
 		Force bool `json:"force,omitempty"`
@@ -58,13 +57,12 @@ func (c *Client) ChangeNodeLabels(ctx context.Context, id string, change *types.
 	return one[types.Done](ctx, c, patch, "/nodes/"+part(id)+"/labels", change)
 }
 
-// Leave makes a node leave the cluster. Its containers and replicated volumes move, and its daemon stops.
+// Leave drains a node and make it leave the cluster.
 func (c *Client) Leave(ctx context.Context, id string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/nodes/"+part(id)+"/leave", nil)
 }
 
-// RebootNodes starts a rolling reboot, which drains, reboots and activates one node at a time. A refusal lists all
-// reasons.
+// RebootNodes starts a rolling reboot, which drains, reboots and reactivates one node at a time.
 func (c *Client) RebootNodes(ctx context.Context, reboot *types.Reboot) (*types.RebootPlan, error) {
 	return one[types.RebootPlan](ctx, c, post, "/cluster/reboot", reboot)
 }
@@ -74,7 +72,7 @@ func (c *Client) RebootStatus(ctx context.Context) (*types.RebootState, error) {
 	return one[types.RebootState](ctx, c, get, "/cluster/reboot", nil)
 }
 
-// CancelReboot cancels the rolling reboot and its drain.
+// CancelReboot cancels the rolling reboot and the drain that it started.
 func (c *Client) CancelReboot(ctx context.Context) (*types.RebootState, error) {
 	return one[types.RebootState](ctx, c, post, "/cluster/reboot/cancel", nil)
 }

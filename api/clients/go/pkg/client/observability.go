@@ -80,7 +80,7 @@ func (c *Client) EndMetrics(ctx context.Context) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/observability/metrics", nil)
 }
 
-// ConfigureTracing exports the traces of requests, including the containers that they start.
+// ConfigureTracing configures the export of request traces.
 func (c *Client) ConfigureTracing(ctx context.Context, observability *types.Tracing) (*types.Tracing, error) {
 	return one[types.Tracing](ctx, c, post, "/observability/tracing/configure", without(observability, "message"))
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// Owned lists the automations with their owners: pipelines, schedules, image updates, alert receivers and exports.
+// Owned lists automations and their owners.
 func (c *Client) Owned(ctx context.Context, query Query) (*Page[types.Owned], error) {
 	return list[types.Owned](ctx, c, "/owners", "objects", query)
 }

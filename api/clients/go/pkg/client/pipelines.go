@@ -24,13 +24,13 @@ func (c *Client) Pipeline(ctx context.Context, pipelineID string) (*types.Pipeli
 	return one[types.PipelineDetail](ctx, c, get, "/cicd/pipelines/"+part(pipelineID), nil)
 }
 
-// UpdatePipeline replaces the settings of a pipeline. Its webhook stays.
+// UpdatePipeline replaces the settings of a pipeline. Its webhook is unchanged.
 func (c *Client) UpdatePipeline(ctx context.Context, pipeline *types.Pipeline) (*types.Done, error) {
 	body := without(pipeline, "created_at", "id", "last_run_at", "last_run_message", "last_run_status", "message", "owner", "updated_at", "warnings")
 	return one[types.Done](ctx, c, put, "/cicd/pipelines/"+part(qualified(pipeline.Namespace, pipeline.Name)), body)
 }
 
-// DeletePipeline deletes a pipeline with its runs. The app that it deployed stays.
+// DeletePipeline deletes a pipeline and its runs. The app that it deployed is kept.
 func (c *Client) DeletePipeline(ctx context.Context, pipelineID string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/cicd/pipelines/"+part(pipelineID), nil)
 }
@@ -68,7 +68,8 @@ func (c *Client) RerunPipeline(ctx context.Context, pipelineID, runID string) (*
 	return one[types.Trigger](ctx, c, post, "/cicd/pipelines/"+part(pipelineID)+"/runs/"+part(runID)+"/rerun", nil)
 }
 
-// PipelineRunLog gets a part of the log of a run. Its node keeps the first 16 MiB.
+// PipelineRunLog gets a chunk of a pipeline run's log. Only the first 16 MiB are stored, on the node that executes the
+// run.
 func (c *Client) PipelineRunLog(ctx context.Context, pipelineID, runID string) (*types.PipelineLog, error) {
 	return one[types.PipelineLog](ctx, c, get, "/cicd/pipelines/"+part(pipelineID)+"/runs/"+part(runID)+"/log", nil)
 }

@@ -8,12 +8,13 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// Previews lists the previews of a stack's pull requests, newest first. Ended ones are listed for 30 days.
+// Previews lists the preview environments of a stack's pull requests, newest first. Ended previews are listed for 30
+// days.
 func (c *Client) Previews(ctx context.Context, name string, query Query) (*Page[types.Preview], error) {
 	return list[types.Preview](ctx, c, "/stacks/"+part(name)+"/previews", "previews", query)
 }
 
-// EndPreview ends a preview, and delete its objects with their data. The pull request's next commit starts it again.
+// EndPreview ends a preview environment, and delete its objects and data. The pull request's next commit recreates it.
 func (c *Client) EndPreview(ctx context.Context, name, number string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/stacks/"+part(name)+"/previews/"+part(number), nil)
 }

@@ -18,7 +18,7 @@ func (c *Client) StackRestore(ctx context.Context, name, number string) (*types.
 	return one[types.RestoreDetail](ctx, c, get, "/stacks/"+part(name)+"/restores/"+part(number), nil)
 }
 
-// RestoreStack restores the specs, secrets and data of a stack or namespace from a recovery point. It need not exist.
+// RestoreStack restores the specs, secrets and data of a stack or namespace from a recovery point.
 func (c *Client) RestoreStack(
 	ctx context.Context, name string, restore *types.StackRestore,
 ) (*types.RestoreStarted, error) {

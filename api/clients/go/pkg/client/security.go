@@ -8,8 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// ScanImage scans an image for vulnerabilities. The first scan of an image takes some seconds, or minutes if it is
-// large.
+// ScanImage scans an image for vulnerabilities.
 func (c *Client) ScanImage(ctx context.Context, image, namespace string) (*types.Scan, error) {
 	body := struct {
 		Image     string `json:"image"`

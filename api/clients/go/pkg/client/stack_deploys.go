@@ -23,8 +23,7 @@ func (c *Client) CancelStackDeploy(ctx context.Context, name, number string) (*t
 	return one[types.StackDeployDetail](ctx, c, post, "/stacks/"+part(name)+"/deploys/"+part(number)+"/cancel", nil)
 }
 
-// RedeployStack rolls a stack back to a retained deploy, by a new atomic deploy of its version. The data in volumes
-// stays.
+// RedeployStack rolls a stack back to a retained deploy.
 func (c *Client) RedeployStack(ctx context.Context, name, number string, timeout float64) (*types.Stack, error) {
 	body := struct {
 		Timeout float64 `json:"timeout,omitempty"`

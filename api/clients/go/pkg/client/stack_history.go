@@ -18,7 +18,7 @@ func (c *Client) StackHistoryEntry(ctx context.Context, name, entry string) (*ty
 	return one[types.StackHistoryEntry](ctx, c, get, "/stacks/"+part(name)+"/history/"+part(entry), nil)
 }
 
-// StackHistoryLog gets a part of the log of an entry, from the clone and the build to the result.
+// StackHistoryLog gets a chunk of a history entry's log, which covers the git clone, the build and the result.
 func (c *Client) StackHistoryLog(ctx context.Context, name, entry string) (*types.StackHistoryLog, error) {
 	return one[types.StackHistoryLog](ctx, c, get, "/stacks/"+part(name)+"/history/"+part(entry)+"/log", nil)
 }

@@ -13,14 +13,14 @@ func (c *Client) StackSettings(ctx context.Context, name string) (*types.StackSe
 	return one[types.StackSettings](ctx, c, get, "/stacks/"+part(name)+"/settings", nil)
 }
 
-// UpdateStackSettings changes the settings of a stack, which every later deploy keeps, and deploy them atomically.
+// UpdateStackSettings updates the settings of a stack, and deploy the change atomically.
 func (c *Client) UpdateStackSettings(
 	ctx context.Context, name string, stackSetting *types.StackSettingsChange,
 ) (*types.Stack, error) {
 	return one[types.Stack](ctx, c, patch, "/stacks/"+part(name)+"/settings", stackSetting)
 }
 
-// StackVariables gets the stack variables to apply to the files before a deploy; none for an unknown stack.
+// StackVariables gets the variables to interpolate into a stack's files before a deploy. An unknown stack has none.
 func (c *Client) StackVariables(ctx context.Context, name string) (*types.StackVariables, error) {
 	return one[types.StackVariables](ctx, c, get, "/stacks/"+part(name)+"/variables", nil)
 }

@@ -18,13 +18,13 @@ func (c *Client) Stack(ctx context.Context, name string) (*types.StackDetail, er
 	return one[types.StackDetail](ctx, c, get, "/stacks/"+part(name), nil)
 }
 
-// DeployStack deploys a compose project: create what is missing, update what differs, delete what is gone.
+// DeployStack deploys a Compose project as a stack, creating, updating and deleting objects to match its files.
 func (c *Client) DeployStack(ctx context.Context, name string, stack *types.Stack) (*types.Stack, error) {
 	body := without(stack, "adoption", "apps", "blocks_outbound", "checkpoint", "clone_of", "deferred", "deploy", "deployed_at", "failed_updates", "last_deploy", "message", "name", "objects", "protection", "running_apps", "status", "summary", "updated_at", "urls", "warnings")
 	return one[types.Stack](ctx, c, put, "/stacks/"+part(name), body)
 }
 
-// ReadComposeFile reads a compose file, without deploying it.
+// ReadComposeFile parses a Compose file without deploying it.
 func (c *Client) ReadComposeFile(ctx context.Context, name string, stack *types.ComposeFiles) (*types.Compose, error) {
 	return one[types.Compose](ctx, c, post, "/stacks/"+part(name)+"/compose", stack)
 }
@@ -38,13 +38,12 @@ func (c *Client) RevertStack(ctx context.Context, name, checkpoint string, faile
 	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/revert", body)
 }
 
-// StopStack stops all apps of a stack. They keep their settings, and their numbers of replicas for the next start.
+// StopStack stops all apps of a stack. Their settings and replica counts are kept for the next start.
 func (c *Client) StopStack(ctx context.Context, name string) (*types.Stack, error) {
 	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/stop", nil)
 }
 
-// StartStack starts the apps of a stack that were stopped, or have exited or failed, in the order of their
-// dependencies.
+// StartStack starts a stack's stopped, exited and failed apps in dependency order.
 func (c *Client) StartStack(ctx context.Context, name string) (*types.Stack, error) {
 	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/start", nil)
 }
@@ -54,12 +53,12 @@ func (c *Client) RestartStack(ctx context.Context, name string) (*types.Stack, e
 	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/restart", nil)
 }
 
-// StackFile gets the compose file of a stack's last deploy, with the files and variables that came with it.
+// StackFile gets the Compose file of a stack's last deploy, with its accompanying files and variables.
 func (c *Client) StackFile(ctx context.Context, name string) (*types.ComposeFiles, error) {
 	return one[types.ComposeFiles](ctx, c, get, "/stacks/"+part(name)+"/file", nil)
 }
 
-// DeleteStack deletes the apps and jobs of a stack, and its stored compose file. By default, its other objects stay.
+// DeleteStack deletes a stack's apps, jobs and stored Compose file. By default, its other objects are kept.
 func (c *Client) DeleteStack(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/stacks/"+part(name), nil)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// StackSurvival gets the impact on a stack of the failure of each machine that has its replicas or its data.
+// StackSurvival gets how a stack would be affected by the failure of each machine that holds its replicas or data.
 func (c *Client) StackSurvival(ctx context.Context, name string) (*types.Survival, error) {
 	return one[types.Survival](ctx, c, get, "/stacks/"+part(name)+"/survival", nil)
 }

@@ -33,7 +33,7 @@ func (c *Client) DeleteTenant(ctx context.Context, tenantID string) (*types.Done
 	return one[types.Done](ctx, c, remove, "/tenants/"+part(tenantID), nil)
 }
 
-// AddNamespace adds a namespace to a tenant. Its owner may add namespaces that nothing uses or refers to, an admin any.
+// AddNamespace adds a namespace to a tenant.
 func (c *Client) AddNamespace(
 	ctx context.Context, tenantID, namespace string, move bool,
 ) (*types.TenantNamespace, error) {
@@ -49,8 +49,7 @@ func (c *Client) RemoveNamespace(ctx context.Context, tenantID, namespace string
 	return one[types.TenantNamespace](ctx, c, remove, "/tenants/"+part(tenantID)+"/namespaces/"+part(namespace), nil)
 }
 
-// UpdateQuotas updates the quotas of a tenant. Omitted ones are unchanged, and null removes one. Running containers
-// stay.
+// UpdateQuotas updates the quotas of a tenant.
 func (c *Client) UpdateQuotas(
 	ctx context.Context, tenantID string, tenant *types.Quotas,
 ) (*types.TenantMessage, error) {
@@ -62,17 +61,17 @@ func (c *Client) Usage(ctx context.Context, tenantID string) (*types.TenantUsage
 	return one[types.TenantUsage](ctx, c, get, "/tenants/"+part(tenantID)+"/usage", nil)
 }
 
-// SuspendTenant stops the containers of a tenant. Specs and data stay, and nothing new can be created.
+// SuspendTenant suspends a tenant, which stops its containers. Specs and data are kept, and nothing new can be created.
 func (c *Client) SuspendTenant(ctx context.Context, tenantID string) (*types.TenantMessage, error) {
 	return one[types.TenantMessage](ctx, c, post, "/tenants/"+part(tenantID)+"/suspend", nil)
 }
 
-// ResumeTenant starts the containers of a suspended tenant again.
+// ResumeTenant resumes a suspended tenant, which starts its containers again.
 func (c *Client) ResumeTenant(ctx context.Context, tenantID string) (*types.TenantMessage, error) {
 	return one[types.TenantMessage](ctx, c, post, "/tenants/"+part(tenantID)+"/resume", nil)
 }
 
-// SetMember gives a user a role in a tenant, or create a user for it.
+// SetMember gives a user a role in a tenant, optionally creating the user.
 func (c *Client) SetMember(ctx context.Context, tenantID string, tenant *types.Member) (*types.TenantMessage, error) {
 	return one[types.TenantMessage](ctx, c, post, "/tenants/"+part(tenantID)+"/members", tenant)
 }

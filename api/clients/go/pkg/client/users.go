@@ -28,8 +28,7 @@ func (c *Client) DeleteUser(ctx context.Context, id string) (*types.Done, error)
 	return one[types.Done](ctx, c, remove, "/users/"+part(id), nil)
 }
 
-// SetPassword sets the password of a user, which revokes the user's tokens and API keys. Your own needs the current
-// one.
+// SetPassword sets the password of a user, which revokes the user's tokens and API keys.
 func (c *Client) SetPassword(ctx context.Context, id, password, current string) (*types.Done, error) {
 	body := struct {
 		Password string `json:"password"`

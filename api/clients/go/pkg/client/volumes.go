@@ -32,13 +32,12 @@ func (c *Client) DeleteVolume(ctx context.Context, name string, force bool) (*ty
 	return one[types.Done](ctx, c, post, "/volumes/delete", body)
 }
 
-// UpdateVolume changes the number of copies, the failover policy or the size of a local volume.
+// UpdateVolume updates the replica count, failover policy or size of a local volume.
 func (c *Client) UpdateVolume(ctx context.Context, name string, volumeCopy *types.VolumeChange) (*types.Done, error) {
 	return one[types.Done](ctx, c, patch, "/volumes/"+part(name), volumeCopy)
 }
 
-// PromoteVolume promotes a replica, because the volume's node is lost or has lost the data. Unreplicated writes are
-// missing.
+// PromoteVolume promotes a volume replica to writer, after the volume's node has failed or lost the data.
 func (c *Client) PromoteVolume(ctx context.Context, name, node string, dryRun bool) (*types.Promotion, error) {
 	body := struct {
 		Node   string `json:"node,omitempty"`
@@ -59,7 +58,7 @@ func (c *Client) RestoreVolumeFrom(
 	return one[types.VolumeData](ctx, c, post, "/volumes/"+part(name)+"/restore", from)
 }
 
-// ResetVolume continues with an empty volume, because its data is missing or its node is offline. No data is deleted.
+// ResetVolume resets a volume to empty, for when its data is missing or its node is offline. No data is deleted.
 func (c *Client) ResetVolume(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/volumes/"+part(name)+"/reset", nil)
 }
@@ -101,14 +100,13 @@ func (c *Client) MoveVolume(ctx context.Context, name, node string) (*types.Volu
 	return one[types.VolumeData](ctx, c, post, "/volumes/"+part(name)+"/move", body)
 }
 
-// CancelVolumeMove cancels the move of a volume in the storage pool. It stays on its node, where stopped apps start
-// again.
+// CancelVolumeMove cancels the move of a volume in the storage pool.
 func (c *Client) CancelVolumeMove(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/volumes/"+part(name)+"/move", nil)
 }
 
-// PreviewReplacement previews which data a restore, rollback, reset or undo would replace, and whether it is kept.
-// Changes nothing.
+// PreviewReplacement previews which data a restore, rollback, reset or undo would replace, and whether it would be
+// retained.
 func (c *Client) PreviewReplacement(ctx context.Context, name string) (*types.Replacement, error) {
 	return one[types.Replacement](ctx, c, get, "/volumes/"+part(name)+"/replacement", nil)
 }
@@ -136,8 +134,7 @@ func (c *Client) KeptFiles(ctx context.Context, copyID string) (*types.KeptFileL
 	return one[types.KeptFileList](ctx, c, get, "/kept-copies/"+part(copyID)+"/files", nil)
 }
 
-// RecoverKeptFiles copies the files that only a kept copy has back into its volume, which may be in use. No file is
-// replaced.
+// RecoverKeptFiles recovers missing files from a kept copy.
 func (c *Client) RecoverKeptFiles(ctx context.Context, copyID string, paths []string) (*types.RecoveredFiles, error) {
 	body := struct {
 		Paths []string `json:"paths,omitempty"`
@@ -145,8 +142,7 @@ func (c *Client) RecoverKeptFiles(ctx context.Context, copyID string, paths []st
 	return one[types.RecoveredFiles](ctx, c, post, "/kept-copies/"+part(copyID)+"/recover", body)
 }
 
-// RestoreKeptCopy restores a volume from a kept copy, on the copy's node. The volume's current data becomes a kept
-// copy.
+// RestoreKeptCopy restores a volume from a kept copy.
 func (c *Client) RestoreKeptCopy(ctx context.Context, copyID, volume string) (*types.Done, error) {
 	body := struct {
 		Volume string `json:"volume,omitempty"`

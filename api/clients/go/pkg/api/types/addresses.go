@@ -4,58 +4,58 @@ package types
 
 import "time"
 
-// FloatingAddress is a floating IP address, at which domains, published ports and the API are served, whichever node
-// holds it.
+// FloatingAddress is a floating IP address. Whichever node holds it serves domains, published ports and the API on it.
 type FloatingAddress struct {
 	Address string `json:"address"`
-	// Status: held by one node, contested by several, or unheld; unknown if only a node that does not respond can have
-	// it; suspended after the restore of a backup, until it is created again.
+	// Status: held by one node, contested by several, or unheld. It is unknown if only an unresponsive node could hold
+	// it, and suspended after a backup is restored, until the address is created again.
 	Status string `json:"status"`
-	// Holders: the nodes that say now that they have the address. In a cloud, the node at which the provider was last
-	// seen to have it, if that node responds.
+	// Holders: the nodes that currently report holding the address. In a cloud, the node to which the provider last had
+	// it assigned, if that node responds.
 	Holders []string `json:"holders"`
-	// Message: what is wrong, or why the address would not survive its holder.
+	// Message: the current problem, or why the address could not fail over.
 	Message string `json:"message"`
-	// NodeSelector: the labels that a holder needs.
+	// NodeSelector: the labels that a node needs in order to hold the address.
 	NodeSelector map[string]string `json:"node_selector"`
-	// Interface: null for the interface whose subnet contains the address.
+	// Interface: the network interface, or null for the one whose subnet contains the address.
 	Interface string `json:"interface"`
-	// Provider: the name of the cloud provider; null on a LAN.
+	// Provider: the name of the cloud provider, or null on a LAN.
 	Provider   string             `json:"provider"`
 	Labels     map[string]string  `json:"labels"`
 	CreatedAt  time.Time          `json:"created_at"`
 	Candidates []AddressCandidate `json:"candidates"`
 }
 
-// AddressCandidate is a node that has the labels of a floating address.
+// AddressCandidate is a node that matches the node selector of a floating IP address.
 type AddressCandidate struct {
 	NodeID string `json:"node_id"`
-	// State: a standby node can take the address over; drained and unfit ones do so at most as a last resort.
+	// State: a standby node can take over the address. A drained or unfit node does so only as a last resort, if at
+	// all.
 	State string `json:"state"`
-	// Interface: where the node has the address, or would have it.
+	// Interface: the network interface on which the node has, or would have, the address.
 	Interface string `json:"interface"`
-	// Message: the reason for the state, or the problem of a holder.
+	// Message: the reason for the state. For the node that holds the address, its problem, if any.
 	Message string `json:"message"`
 }
 
-// NewAddress is a new floating address.
+// NewAddress is the request to create a floating IP address.
 type NewAddress struct {
-	// Address: an unused IPv4 or IPv6 address in the nodes' subnet, or a floating address of the provider's account.
+	// Address: an unused IPv4 or IPv6 address in the nodes' subnet, or a floating IP in the cloud provider's account.
 	Address string `json:"address"`
-	// NodeSelector: the labels that a holder needs.
+	// NodeSelector: the labels that a node needs in order to hold the address.
 	NodeSelector map[string]string `json:"node_selector,omitempty"`
-	// Interface: by default the one whose subnet contains the address.
+	// Interface: the network interface. Defaults to the one whose subnet contains the address.
 	Interface string `json:"interface,omitempty"`
-	// Provider: the name of the cloud provider that routes the address; null on a LAN.
+	// Provider: the name of the cloud provider that routes the address, or null on a LAN.
 	Provider string            `json:"provider,omitempty"`
 	Labels   map[string]string `json:"labels,omitempty"`
 }
 
-// AddressCreated is a created floating address.
+// AddressCreated is the result of creating a floating address.
 type AddressCreated struct {
-	// Address: in its canonical form.
+	// Address: the address in its canonical form.
 	Address string `json:"address"`
 	Message string `json:"message"`
-	// Warnings: about nodes that cannot hold it.
+	// Warnings: warnings about nodes that cannot hold it.
 	Warnings []string `json:"warnings"`
 }

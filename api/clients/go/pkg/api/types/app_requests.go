@@ -2,7 +2,7 @@
 
 package types
 
-// AppRequests is the most recent requests, oldest first. Problems: nodes that did not respond.
+// AppRequests is an app's most recent requests, oldest first. Problems lists the nodes that did not respond.
 type AppRequests struct {
 	Requests []AppRequest  `json:"requests"`
 	Problems []NodeProblem `json:"problems"`
@@ -10,9 +10,9 @@ type AppRequests struct {
 
 // AppRequest is an HTTP request and its response.
 type AppRequest struct {
-	// Time: when the response was complete.
+	// Time: when the response was completed.
 	Time string `json:"time"`
-	// NodeID: the node that the client reached.
+	// NodeID: the node that the client connected to.
 	NodeID string `json:"node_id"`
 	Client string `json:"client"`
 	Method string `json:"method"`
@@ -21,11 +21,11 @@ type AppRequest struct {
 	Status int    `json:"status"`
 	// ContainerID: the replica that responded; null if the node itself did.
 	ContainerID string `json:"container_id"`
-	// ResponseTime: seconds from the request to the first byte of the response; null without a replica.
+	// ResponseTime: seconds from the request to the first byte of the response; null if no replica responded.
 	ResponseTime *float64 `json:"response_time"`
 	// Duration: seconds from the request to the end of the response.
 	Duration float64 `json:"duration"`
-	// Size: of the response, in bytes.
+	// Size: the size of the response, in bytes.
 	Size      int    `json:"size"`
 	Protocol  string `json:"protocol"`
 	UserAgent string `json:"user_agent"`

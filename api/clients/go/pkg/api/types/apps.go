@@ -4,7 +4,7 @@ package types
 
 import "time"
 
-// Deployment is the body of POST /deploy, stored and returned as it was given.
+// Deployment is the definition of an app. This is the body of POST /deploy, which is stored and returned as given.
 type Deployment struct {
 	Entrypoint         []string          `json:"entrypoint,omitempty"`
 	WorkingDir         string            `json:"working_dir,omitempty"`
@@ -150,13 +150,13 @@ type LogRotation struct {
 	rest string // of a newer server
 }
 
-// BindMount is a host path, which must exist on the node.
+// BindMount is a bind mount of a host path, which must exist on the node.
 type BindMount struct {
-	// HostPath: on the node.
+	// HostPath: the path on the node.
 	HostPath string `json:"host_path"`
-	// MountPath: in the container.
+	// MountPath: the path in the container.
 	MountPath string `json:"mount_path"`
-	// ReadOnly: mounts it read-only.
+	// ReadOnly: mounts the path read-only.
 	ReadOnly bool `json:"read_only,omitempty"`
 	// Shared: allows concurrent writers, as for a volume.
 	Shared *bool `json:"shared,omitempty"`
@@ -186,9 +186,9 @@ type ScratchMount struct {
 	rest string // of a newer server
 }
 
-// DataMount is a secret or config file, as a file or an environment variable.
+// DataMount is a secret or config, provided to a container as a file or an environment variable.
 type DataMount struct {
-	// Name: the secret or config file.
+	// Name: the name of the secret or config.
 	Name string `json:"name"`
 	// Version: pins a version; by default the newest at deploy time.
 	Version *int `json:"version,omitempty"`
@@ -205,14 +205,15 @@ type DataMount struct {
 	// OnChange: the effect of a new version, unless Version is set: roll replaces the replicas, write replaces the
 	// file, signal also sends Signal, and none waits for the next deploy.
 	OnChange string `json:"on_change,omitempty"`
-	// Signal: for on_change: signal.
+	// Signal: the signal to send with on_change: signal.
 	Signal string `json:"signal,omitempty"`
-	// Pinned: the version that the deployment found where Version is not set. Only the cluster sets it.
+	// Pinned: the version chosen at deploy time if Version is not set. Only the cluster sets this field.
 	Pinned int `json:"pinned,omitempty"`
 	// Writable: gives each replica a writable in-memory copy. Changes are lost with a new replica, a reboot or a new
 	// version.
 	Writable bool `json:"writable,omitempty"`
-	// Skipped: set by a rollback, with Version: the newest version then. A later one replaces Version.
+	// Skipped: the newest version at the time of a rollback, which sets it together with Version. Any later version
+	// replaces Version.
 	Skipped int `json:"skipped,omitempty"`
 
 	rest string // of a newer server
@@ -288,8 +289,8 @@ type LifecycleAction struct {
 	rest string // of a newer server
 }
 
-// DataDirectory is a read-only directory with only the secrets and configs whose targets are in it. It hides the
-// image's files.
+// DataDirectory is a read-only directory that contains only the secrets and configs whose targets lie inside it. The
+// image's own files at that path are hidden.
 type DataDirectory struct {
 	// MountPath: in the container.
 	MountPath string `json:"mount_path"`
@@ -313,11 +314,11 @@ type Resources struct {
 	rest string // of a newer server
 }
 
-// Volume is a volume in the container.
+// Volume is a volume mounted in a container.
 type Volume struct {
 	// Name: the volume, which is created if missing.
 	Name string `json:"name"`
-	// MountPath: in the container.
+	// MountPath: the path in the container.
 	MountPath string `json:"mount_path"`
 	// ReadOnly: mounts it read-only.
 	ReadOnly bool `json:"read_only,omitempty"`
@@ -365,8 +366,8 @@ type Toleration struct {
 	rest string // of a newer server
 }
 
-// SideContainer is a sidecar or init container. It shares the replica's address, localhost and host name. Its checks
-// need a port.
+// SideContainer is a sidecar or init container. It shares the replica's address, localhost and host name. Its health
+// checks must specify a port.
 type SideContainer struct {
 	Entrypoint       []string          `json:"entrypoint,omitempty"`
 	WorkingDir       string            `json:"working_dir,omitempty"`
@@ -401,27 +402,27 @@ type SideContainer struct {
 	DataDirectories  []DataDirectory   `json:"data_directories,omitempty"`
 	Gpus             any               `json:"gpus,omitempty"`
 	GpuVendor        string            `json:"gpu_vendor,omitempty"`
-	// Name: for logs -c NAME, and exec.
+	// Name: selects the container in logs -c NAME and exec.
 	Name string `json:"name"`
 	// Image: the container's image.
 	Image string `json:"image"`
-	// ImageDigest: as those of an app.
+	// ImageDigest: the same as for an app.
 	ImageDigest string `json:"image_digest,omitempty"`
-	// ImageArchitectures: as those of an app.
+	// ImageArchitectures: the same as for an app.
 	ImageArchitectures []string `json:"image_architectures,omitempty"`
-	// Command: as those of an app.
+	// Command: the same as for an app.
 	Command []string `json:"command,omitempty"`
-	// Args: as those of an app.
+	// Args: the same as for an app.
 	Args []string `json:"args,omitempty"`
-	// Resources: as those of an app.
+	// Resources: the same as for an app.
 	Resources *Resources `json:"resources,omitempty"`
-	// Env: as those of an app.
+	// Env: the same as for an app.
 	Env map[string]string `json:"env,omitempty"`
-	// Volumes: as those of an app.
+	// Volumes: the same as for an app.
 	Volumes []Volume `json:"volumes,omitempty"`
-	// HealthCheck: as those of an app.
+	// HealthCheck: the same as for an app.
 	HealthCheck *HealthCheck `json:"health_check,omitempty"`
-	// StopSignal: as those of an app.
+	// StopSignal: the same as for an app.
 	StopSignal string `json:"stop_signal,omitempty"`
 
 	rest string // of a newer server
@@ -455,9 +456,9 @@ type Port struct {
 type Restart struct {
 	// Policy: on-failure does not restart after exit code 0. With no, unhealthy replicas keep running, too.
 	Policy string `json:"policy,omitempty"`
-	// MaxAttempts: the restarts after which the replica has failed permanently; unlimited by default.
+	// MaxAttempts: the number of restarts after which the replica counts as permanently failed; unlimited by default.
 	MaxAttempts int `json:"max_attempts,omitempty"`
-	// Window: the period in which MaxAttempts counts; by default the replica's whole life.
+	// Window: the period over which MaxAttempts is counted; by default the replica's whole life.
 	Window Quantity `json:"window,omitempty"`
 	// Backoff: the delay before the first restart. It doubles each time, and resets after a 10 s run, as in Docker.
 	Backoff Quantity `json:"backoff,omitempty"`
@@ -484,8 +485,9 @@ type Dependency struct {
 //   - rolling-update: Replaces replicas in batches.
 //   - blue-green: Starts a complete second set of replicas, then switches all requests to it atomically.
 //   - canary: Replaces replicas in steps, pausing after each for Interval or until a user promotes it.
-//   - ab-testing: Runs several images side by side for Duration or until a promotion, then rolls out the winner.
-//     Replicas beyond the variants' percentages keep the old image. An image outside the variants is ignored.
+//   - ab-testing: Runs several images side by side, then rolls out the winner. The test lasts for Duration or until a
+//     user promotes a variant. Replicas not covered by the variants' percentages keep the old image. An image given
+//     outside of Variants is ignored.
 type Strategy struct {
 	Type             string   `json:"type"`
 	MinHealthy       Quantity `json:"min_healthy,omitempty"`
@@ -518,18 +520,18 @@ type Strategy struct {
 	Steps any `json:"steps,omitempty"`
 	// Interval: the pause after each step; by default 1 minute.
 	Interval Quantity `json:"interval,omitempty"`
-	// Variants: the images.
+	// Variants: the images to compare.
 	Variants []Variant `json:"variants,omitempty"`
-	// Duration: by default 1 hour.
+	// Duration: how long the test runs; by default 1 hour.
 	Duration Quantity `json:"duration,omitempty"`
-	// Winner: manual: only a user ends the test.
+	// Winner: with manual, only a user ends the test.
 	Winner string `json:"winner,omitempty"`
 
 	rest string // of a newer server
 }
 
-// Hooks is part of what POST /deploy takes. Commands that a deployment runs. If Pre or Post fails, the deployment
-// fails. A failed Rollback is only reported.
+// Hooks is the commands that a deployment runs before its changes, after them, and after a rollback. If Pre or Post
+// fails, the deployment fails. A failed Rollback is only reported.
 type Hooks struct {
 	// Pre: runs before the first replica changes.
 	Pre *Hook `json:"pre,omitempty"`
@@ -541,8 +543,8 @@ type Hooks struct {
 	rest string // of a newer server
 }
 
-// Hook is a command in its own container, alongside the replicas, with the new spec's environment and volumes. A
-// rollback hook uses the old spec.
+// Hook is a command that a deployment runs in its own container, alongside the replicas. It gets the new spec's
+// environment and volumes. A rollback hook uses the old spec.
 type Hook struct {
 	// Command: a shell string or an argument list.
 	Command any `json:"command"`
@@ -562,7 +564,7 @@ type Hook struct {
 	rest string // of a newer server
 }
 
-// Variant is an image of an A/B test.
+// Variant is part of what POST /deploy takes. One of the images compared in an A/B test.
 type Variant struct {
 	// Image: the variant's image.
 	Image string `json:"image"`
@@ -593,7 +595,7 @@ type Autoscale struct {
 	UpWindow Quantity `json:"up_window,omitempty"`
 	// DownWindow: scales down only to the highest recommendation in this period, as in Kubernetes.
 	DownWindow Quantity `json:"down_window,omitempty"`
-	// Last: the last change that it made.
+	// Last: the autoscaler's most recent change.
 	Last *Autoscaled `json:"last,omitempty"`
 
 	rest string // of a newer server
@@ -652,7 +654,7 @@ type HttpRoute struct {
 	Headers *RouteHeaders `json:"headers,omitempty"`
 	// Cors: cross-origin resource sharing: which other sites may call the route from a browser.
 	Cors *Cors `json:"cors,omitempty"`
-	// RateLimit: the most requests that one client address may send.
+	// RateLimit: the maximum rate of requests that one client address may send.
 	RateLimit *RateLimit `json:"rate_limit,omitempty"`
 	// Redirects: regular expressions for URLs to redirect. The first one that changes the URL applies.
 	Redirects []PatternRedirect `json:"redirects,omitempty"`
@@ -662,7 +664,7 @@ type HttpRoute struct {
 	rest string // of a newer server
 }
 
-// Redirect is an HTTP redirect. A string is short for To.
+// Redirect is an HTTP redirect. A plain string is shorthand for a redirect with only To set.
 type Redirect struct {
 	// To: an address such as https://www.example.com.
 	To string `json:"to"`
@@ -712,21 +714,21 @@ type ForwardAuth struct {
 	rest string // of a newer server
 }
 
-// RouteHeaders is part of what POST /deploy takes. Headers that the proxy sets, by name. Each replaces those of the
-// same name, and an empty value only removes them.
+// RouteHeaders is part of what POST /deploy takes. Fixed headers that the proxy sets on a route, by name. Each header
+// replaces existing headers with the same name. An empty value only removes them.
 type RouteHeaders struct {
-	// Request: the headers that replicas get. They are set after the login has been checked.
+	// Request: the headers sent to replicas. They are set after authentication.
 	Request map[string]string `json:"request,omitempty"`
-	// Response: the headers that clients get, also with the proxy's own redirects and errors.
+	// Response: the headers sent to clients, including on the proxy's own redirects and errors.
 	Response map[string]string `json:"response,omitempty"`
-	// User: the name of a request header in which replicas get the user of basic_auth.
+	// User: the name of a request header that passes the basic_auth user name to replicas.
 	User string `json:"user,omitempty"`
 
 	rest string // of a newer server
 }
 
-// Cors is part of what POST /deploy takes. Which other sites may call the route from a browser. The proxy responds to
-// preflight requests.
+// Cors is part of what POST /deploy takes. CORS settings: which other sites may call the route from a browser. The
+// proxy responds to preflight requests itself.
 type Cors struct {
 	// Origins: such as https://app.example.com, or * for all.
 	Origins []string `json:"origins,omitempty"`
@@ -746,7 +748,7 @@ type Cors struct {
 	rest string // of a newer server
 }
 
-// RateLimit is a token bucket for each client address on each node. Requests beyond it get the status 429.
+// RateLimit is a token bucket for each client address on each node. Requests over the limit get status 429.
 type RateLimit struct {
 	// Requests: how many requests a client may send in each Period, on average.
 	Requests int `json:"requests"`
@@ -758,7 +760,8 @@ type RateLimit struct {
 	rest string // of a newer server
 }
 
-// PatternRedirect is part of what POST /deploy takes. Redirects the requests whose URL the replacement changes.
+// PatternRedirect is part of what POST /deploy takes. Redirects requests by regex replacement on the URL. It applies
+// only if the replacement changes the URL.
 type PatternRedirect struct {
 	// Pattern: a regular expression for the URL with its query and without a port, such as ^https://[^/]+/blog/(.*).
 	Pattern string `json:"pattern"`
@@ -770,7 +773,8 @@ type PatternRedirect struct {
 	rest string // of a newer server
 }
 
-// PathRewrite is part of what POST /deploy takes. Changes the path that replicas get. The query stays.
+// PathRewrite is part of what POST /deploy takes. Rewrites the path that is sent to replicas. The query string is
+// unchanged.
 type PathRewrite struct {
 	// Pattern: a regular expression for the path, such as ^/old/(.*).
 	Pattern string `json:"pattern"`
@@ -795,7 +799,7 @@ type VirtualService struct {
 	rest string // of a newer server
 }
 
-// VirtualPort is a port of a virtual service, as its clients know it.
+// VirtualPort is a port of a virtual service, as seen by its clients.
 type VirtualPort struct {
 	// Port: the port of the virtual address.
 	Port int `json:"port"`
@@ -820,21 +824,21 @@ type ImageUpdates struct {
 // DeployResult is the result of a deploy.
 type DeployResult struct {
 	AppID string `json:"app_id"`
-	// ContainerIDs: those of the first 500 replicas. Later ones are created a moment later.
+	// ContainerIDs: the IDs of the first 500 replicas. Any further replicas are created shortly afterwards.
 	ContainerIDs []string `json:"container_ids"`
 	ServiceID    string   `json:"service_id"`
 	Message      string   `json:"message"`
-	// Warnings: what the deploy could not do as requested.
+	// Warnings: anything that the deploy could not do as requested.
 	Warnings []string `json:"warnings"`
-	// DeploymentID: the deployment that updates the app, if it existed.
+	// DeploymentID: the deployment that updates the app, if the app already existed.
 	DeploymentID string `json:"deployment_id"`
 }
 
-// DryRun is the outcome that a deploy would have.
+// DryRun is the predicted outcome of a deploy.
 type DryRun struct {
 	AppID      string           `json:"app_id"`
 	Placements []PlannedReplica `json:"placements"`
-	// Preempted: the containers that would be stopped to make room, and queued again.
+	// Preempted: the containers that would be stopped to free capacity, and queued again.
 	Preempted []string `json:"preempted"`
 	Message   string   `json:"message"`
 	// ImageDigest: the digest that all replicas would run.
@@ -844,18 +848,18 @@ type DryRun struct {
 
 // PlannedReplica is the planned placement of a replica.
 type PlannedReplica struct {
-	// NodeID: null if no node is suitable.
+	// NodeID: the selected node; null if no node is suitable.
 	NodeID string `json:"node_id"`
 	// Message: why this node was selected, or why none is suitable.
 	Message string      `json:"message"`
 	Score   *ScoreParts `json:"score"`
-	// ReplicasThere: the replicas of the app that the node has already; nodes with the fewest are preferred.
+	// ReplicasThere: how many replicas of the app the node already has. Nodes with the fewest are preferred.
 	ReplicasThere int `json:"replicas_there"`
-	// TurnedDown: for each filter, how many nodes it rejected.
+	// TurnedDown: for each scheduler filter, how many nodes it rejected.
 	TurnedDown []string `json:"turned_down"`
 }
 
-// ScoreParts is the score that selected a node: its weighted parts and their sum.
+// ScoreParts is the scheduler's score for a selected node: its weighted components and their sum.
 type ScoreParts struct {
 	Total        float64 `json:"total"`
 	Load         float64 `json:"load"`
@@ -870,19 +874,20 @@ type App struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace,omitempty"`
 	Image     string `json:"image"`
-	// ImageDigest: the digest of Image in its registry; null if each node resolves the tag itself.
+	// ImageDigest: the digest of Image in its registry, or null if each node resolves the tag itself.
 	ImageDigest     string `json:"image_digest"`
 	Replicas        int    `json:"replicas"`
 	RunningReplicas int    `json:"running_replicas"`
-	// Status: running with all wanted replicas, scaled_down with none wanted, completed when all have ended well and
-	// are not restarted. If some fail or their node is lost, degraded while others run, else failed. suspended if its
-	// tenant is, or a restore has stopped it. Otherwise deploying.
+	// Status: running if all desired replicas run, scaled_down if none are desired, and completed if all have exited
+	// successfully and are not restarted. If some replicas fail or lose their node, it is degraded while others run,
+	// and otherwise failed. It is suspended if the app's tenant is suspended or a restore has stopped the app. In all
+	// other cases it is deploying.
 	Status    string    `json:"status"`
 	Service   string    `json:"service"`
 	CreatedAt time.Time `json:"created_at"`
 	UpdatedAt time.Time `json:"updated_at"`
 	Ports     *[]Port   `json:"ports"`
-	// Domains: those that every node serves for the app.
+	// Domains: the domains that every node serves for the app.
 	Domains *[]string          `json:"domains"`
 	Labels  *map[string]string `json:"labels"`
 }
@@ -993,47 +998,49 @@ type AppContainer struct {
 	ID     string `json:"id"`
 	NodeID string `json:"node_id"`
 	Status string `json:"status"`
-	// Health: as in the list of containers, but healthy in place of none, since released clients wait for it.
+	// Health: the same as in the container list, except that none is reported as healthy, because released clients wait
+	// for that value.
 	Health string `json:"health"`
-	// Message: why it does not run, for people.
+	// Message: a human-readable reason why the container is not running.
 	Message string `json:"message"`
-	// Findings: what its node has found, for programs.
+	// Findings: machine-readable diagnoses from the container's node.
 	Findings     *[]Finding `json:"findings"`
 	RestartCount int        `json:"restart_count"`
-	// UnexpectedRestarts: the restarts since the one after its last clean exit (code 0 after a steady run).
+	// UnexpectedRestarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
+	// the restart for that exit.
 	UnexpectedRestarts int        `json:"unexpected_restarts"`
 	StartedAt          *time.Time `json:"started_at"`
-	// Revision: the revision of the app's history that it runs; null for the one that a rollout brings.
+	// Revision: the revision in the app's history that it runs, or null for a revision that is still being rolled out.
 	Revision *int `json:"revision"`
-	// Standby: whether it belongs to the set of a blue-green deployment that gets no requests.
+	// Standby: whether it belongs to the idle set of a blue-green deployment, which gets no requests.
 	Standby bool `json:"standby"`
-	// Retired: whether it is being removed; omitted if not.
+	// Retired: whether it is being removed. Omitted if false.
 	Retired bool `json:"retired"`
-	// Unchecked: whether it serves without a check, so that its health was not observed; omitted if not.
+	// Unchecked: true if the container serves traffic without a health check. Omitted if false.
 	Unchecked bool `json:"unchecked"`
 }
 
-// Finding is part of what GET /apps/{app_name} returns. Something that a node has found in a container.
+// Finding is a problem or condition that a node has detected in a container.
 type Finding struct {
 	// Kind: closed_port, slow_start, wrong_port, inferred_port, crash_loop, fenced, pending_check or awaits_container.
 	// Later versions may add kinds.
 	Kind string `json:"kind"`
-	// Ports: the awaited ports on which nothing listens.
+	// Ports: the expected ports on which nothing listens.
 	Ports []ClosedPorts `json:"ports"`
 	// Listening: up to eight TCP ports on which the program listens instead.
 	Listening []int `json:"listening"`
-	// Check: for pending_check, the field of the spec: post_start, startup_check, health_check or readiness_check;
-	// otherwise empty.
+	// Check: for pending_check, the spec field that defines the check: post_start, startup_check, health_check or
+	// readiness_check. Otherwise empty.
 	Check string `json:"check"`
 }
 
-// ClosedPorts is a range of container ports, with both ends.
+// ClosedPorts is an inclusive range of container ports on which nothing listens.
 type ClosedPorts struct {
 	First int `json:"first"`
 	Last  int `json:"last"`
 }
 
-// Autoscaled is a change of the number of replicas by autoscaling.
+// Autoscaled is a change that the autoscaler made to an app's replica count.
 type Autoscaled struct {
 	At               time.Time `json:"at"`
 	PreviousReplicas int       `json:"previous_replicas"`
@@ -1041,32 +1048,33 @@ type Autoscaled struct {
 	Reason           string    `json:"reason"`
 }
 
-// ImageCheck is the last check of the tags of an app with image_updates.
+// ImageCheck is the last check for new images of an app that has image_updates set.
 type ImageCheck struct {
 	CheckedAt time.Time  `json:"checked_at"`
 	NewImages []NewImage `json:"new_images"`
-	// Problem: why a tag was not looked up, or why its image was not rolled out.
+	// Problem: why a tag could not be resolved, or why its image was not rolled out.
 	Problem string `json:"problem"`
-	// Owner: the user for whom the updates act; null if there is none.
+	// Owner: the user on whose behalf the updates run, or null.
 	Owner string `json:"owner"`
 }
 
-// NewImage is a tag that has another digest than the app.
+// NewImage is a tag that now points to a different digest than the one that the app runs.
 type NewImage struct {
 	Image  string `json:"image"`
 	Digest string `json:"digest"`
-	// Tried: whether the app has had the image, or a rollout of it. It is then not rolled out automatically.
+	// Tried: whether the app has already run this image, or a rollout of it was attempted. If so, it is not rolled out
+	// automatically.
 	Tried bool `json:"tried"`
 }
 
-// Durability is the durable responses of a namespace.
+// Durability is the status of the durable responses guarantee in a namespace.
 type Durability struct {
-	// State: active while every acknowledged write is on two nodes; degraded while writes are acknowledged without a
-	// replica; blocked while they wait or fail; unreplicated if no volume is replicated.
+	// State: active while every acknowledged write is on two nodes, degraded while writes are acknowledged without
+	// being replicated, blocked while writes wait or fail, and unreplicated if no volume is replicated.
 	State string `json:"state"`
 	// Reason: why the state is not active.
 	Reason string `json:"reason"`
-	// Routes: the addresses of the routes with the option.
+	// Routes: the URLs of the routes that have durable_responses set.
 	Routes []string `json:"routes"`
 	// Volumes: the replicated volumes, which the guarantee covers.
 	Volumes []string `json:"volumes"`
@@ -1074,18 +1082,18 @@ type Durability struct {
 	UnreplicatedVolumes []string `json:"unreplicated_volumes"`
 }
 
-// ImageScan is the latest scan of an image.
+// ImageScan is the latest vulnerability scan of an image.
 type ImageScan struct {
 	Image    string `json:"image"`
 	ScanTime string `json:"scan_time"`
-	// DatabaseUpdatedAt: the age of the vulnerability database.
+	// DatabaseUpdatedAt: when the vulnerability database was last updated.
 	DatabaseUpdatedAt time.Time  `json:"database_updated_at"`
 	Severities        Severities `json:"severities"`
-	// Compliant: whether no security policy objects to the image.
+	// Compliant: whether the image satisfies all security policies.
 	Compliant bool `json:"compliant"`
-	// Objections: what the security policies object to.
+	// Objections: the security policy violations.
 	Objections []string `json:"objections"`
-	// Warnings: what the scan says nothing about, such as Java archives that were not identified.
+	// Warnings: gaps in the scan's coverage, such as Java archives that were not identified.
 	Warnings []string `json:"warnings"`
 }
 
@@ -1103,11 +1111,11 @@ type Done struct {
 	Name    string `json:"name"`
 	ID      string `json:"id"`
 	Message string `json:"message"`
-	// Warnings: what cannot be done as requested, and what the change does to apps and to other volumes.
+	// Warnings: the parts of the request that cannot be fulfilled, and the side effects on apps and other volumes.
 	Warnings *[]string `json:"warnings"`
 }
 
-// ScaleResult is the result of a change of the number of replicas.
+// ScaleResult is the result of scaling an app.
 type ScaleResult struct {
 	Name             string `json:"name"`
 	PreviousReplicas int    `json:"previous_replicas"`

@@ -4,27 +4,27 @@ package types
 
 import "time"
 
-// AuditRecord is an entry of the audit log.
+// AuditRecord is an entry in the audit log.
 type AuditRecord struct {
-	// ID: the number of the entry; entries are numbered consecutively and never reuse a number.
+	// ID: the entry's number. Numbers are consecutive and never reused.
 	ID        int64     `json:"id"`
 	Timestamp time.Time `json:"timestamp"`
 	UserID    string    `json:"user_id"`
 	Address   string    `json:"address"`
 	Action    string    `json:"action"`
 	Target    string    `json:"target"`
-	// Outcome: done, or the code of the error.
+	// Outcome: done, or the error code.
 	Outcome string `json:"outcome"`
 	Message string `json:"message"`
 	Index   int64  `json:"index"`
-	// KeyID: the API key of the request, and KeyName its name; both are empty for a login or a password.
+	// KeyID: the ID of the request's API key, whose name is KeyName. Both are empty for a login token or a password.
 	KeyID   string `json:"key_id"`
 	KeyName string `json:"key_name"`
 	// Login: how the user logged in: password, totp, recovery-code or provider:NAME; basic for a password in the
-	// request itself, run:PIPELINE for a pipeline's run; empty for an API key.
+	// request itself, run:PIPELINE for a pipeline run; empty for an API key.
 	Login string `json:"login"`
-	// SessionID: the same for a login and all requests with its token; for a pipeline's run, its id.
+	// SessionID: an ID shared by a login and all requests with its token; for a pipeline run, the run's ID.
 	SessionID string `json:"session_id"`
-	// Objects: what the request has written, or has tried to, such as create job shop/report.
+	// Objects: the objects that the request wrote or tried to write, such as create job shop/report.
 	Objects *[]string `json:"objects"`
 }

@@ -4,17 +4,17 @@ package types
 
 import "time"
 
-// Login is the credentials of a login.
+// Login is the credentials for a login.
 type Login struct {
 	Username string `json:"username"`
 	Password string `json:"password"`
-	// Code: for a user with a second factor, the code of the authenticator app or a recovery code.
+	// Code: if the user has two-factor authentication, the code from the authenticator app or a recovery code.
 	Code      string    `json:"code,omitempty"`
 	Token     string    `json:"token"`
 	UserID    string    `json:"user_id"`
 	Role      string    `json:"role"`
 	ExpiresAt time.Time `json:"expires_at"`
-	// Servers: the URLs of up to 10 nodes, to which a client with the cluster's CA can fail over.
+	// Servers: the URLs of up to 10 nodes, to which a client that has the cluster's CA certificate can fail over.
 	Servers *[]string `json:"servers,omitempty"`
 	// MustEnrol: whether the token only permits setting up two-factor authentication, which the cluster requires.
 	MustEnrol *bool `json:"must_enrol,omitempty"`
@@ -22,15 +22,15 @@ type Login struct {
 	rest string // of a newer server
 }
 
-// Identity is the user who has sent the request.
+// Identity is the user who sent the request.
 type Identity struct {
 	UserID   string `json:"user_id"`
 	Username string `json:"username"`
-	// Role: the user's. An API key may have less.
+	// Role: the user's role. An API key may have fewer permissions.
 	Role string `json:"role"`
-	// APIKey: the name of the request's API key; null for a login or a password.
+	// APIKey: the name of the request's API key; null for a login token or a password.
 	APIKey string `json:"api_key"`
-	// ExpiresAt: when the token or the key ends; null for never.
+	// ExpiresAt: when the token or the key expires; null if it never does.
 	ExpiresAt *time.Time `json:"expires_at"`
 	// TOTP: whether two-factor authentication is enabled; RecoveryCodesLeft counts the unused recovery codes.
 	TOTP              bool `json:"totp"`
@@ -48,35 +48,35 @@ type APIKey struct {
 	CreatedAt time.Time  `json:"created_at"`
 	ExpiresAt *time.Time `json:"expires_at"`
 	LastUsed  *time.Time `json:"last_used"`
-	// ParentID: the key that created it, and with which it is revoked; null if a user did.
+	// ParentID: the key that created this key, and whose revocation also revokes it; null if a user created it.
 	ParentID string `json:"parent_id"`
-	// Tenants: tenant id → the role that the key has in the tenant's namespaces, besides Role.
+	// Tenants: the key's role in each tenant's namespaces, keyed by tenant ID. These apply in addition to Role.
 	Tenants *map[string]string `json:"tenants"`
 	// Key: the secret, which only this response contains.
 	Key     string `json:"key"`
 	Message string `json:"message"`
 }
 
-// NewAPIKey is a new API key. At most one of ExpiresAt and ExpiresIn is set.
+// NewAPIKey is a request to create an API key. Set at most one of ExpiresAt and ExpiresIn.
 type NewAPIKey struct {
 	Name string `json:"name"`
-	// Role: at most your own. By default the key gets your role, and your roles in tenants.
+	// Role: the key's role, which cannot exceed your own. By default the key gets your role, and your roles in tenants.
 	Role string `json:"role,omitempty"`
-	// ExpiresAt: a key that is created with a key ends with that one at the latest.
+	// ExpiresAt: when the key expires. A key that is created with another key expires no later than that key.
 	ExpiresAt string   `json:"expires_at,omitempty"`
 	ExpiresIn Quantity `json:"expires_in,omitempty"`
 }
 
-// TotpSecret is the secret for an authenticator app, which only this response contains.
+// TotpSecret is the TOTP secret for an authenticator app. It is returned only once.
 type TotpSecret struct {
-	// OtpauthURL: the text of the QR code that such apps scan.
+	// OtpauthURL: the URL to show as a QR code for the app to scan.
 	OtpauthURL string `json:"otpauth_url"`
-	// Secret: in Base32, for typing.
+	// Secret: the secret in Base32, for manual entry.
 	Secret string `json:"secret"`
 }
 
-// RecoveryCodes is returned by POST /auth/totp/confirm. Codes for logins without the authenticator app. Each works
-// once, and only this response contains them.
+// RecoveryCodes is returned by POST /auth/totp/confirm. Single-use codes for logging in without the authenticator app.
+// They are returned only once.
 type RecoveryCodes struct {
 	RecoveryCodes []string `json:"recovery_codes"`
 	Message       string   `json:"message"`

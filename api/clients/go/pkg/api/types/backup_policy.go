@@ -12,27 +12,27 @@ type BackupPolicyDetail struct {
 	TimeZone  string         `json:"time_zone"`
 	Keep      PointRetention `json:"keep"`
 	KeepHours int            `json:"keep_hours"`
-	// AppendOnly: whether the credentials cannot delete, so that hivemind backup prune must run elsewhere.
+	// AppendOnly: whether the credentials lack delete permission, so that hivemind backup prune must run elsewhere.
 	AppendOnly     bool   `json:"append_only"`
 	VerifySchedule string `json:"verify_schedule"`
-	// VerifyBudgetBytes: how much scheduled restore tests may download in a month; 0 for no limit.
+	// VerifyBudgetBytes: how much scheduled restore tests may download per month, or 0 for no limit.
 	VerifyBudgetBytes int `json:"verify_budget_bytes"`
-	// VerifyMonthlyBytes: an estimate of how much they download.
+	// VerifyMonthlyBytes: an estimate of how much the tests download per month.
 	VerifyMonthlyBytes int `json:"verify_monthly_bytes"`
-	// VerifyCycleDays: how long they take to read all data once; 0 if none is scheduled.
+	// VerifyCycleDays: how long the tests take to read all data once, or 0 if no test is scheduled.
 	VerifyCycleDays int       `json:"verify_cycle_days"`
 	CreatedAt       time.Time `json:"created_at"`
 	// StateStoredAt: when the cluster state was last uploaded.
 	StateStoredAt *time.Time `json:"state_stored_at"`
-	// StatePending: whether an upload of the state that a user has requested is still to come.
+	// StatePending: whether a user-requested upload of the cluster state is still pending.
 	StatePending bool `json:"state_pending"`
-	// StateError: why the last upload failed; null if it succeeded.
+	// StateError: why the last upload failed, or null if it succeeded.
 	StateError string   `json:"state_error"`
 	Warnings   []string `json:"warnings"`
 }
 
-// PointRetention is part of what GET /backups/policy returns. Which recovery points of a stack are kept. Periods are in
-// UTC, and those without a point do not count.
+// PointRetention is the retention policy for a stack's recovery points. Days, weeks and months are in UTC. Periods
+// without a recovery point are not counted.
 type PointRetention struct {
 	// Last: the number of most recent points to keep.
 	Last *int `json:"last,omitempty"`
@@ -46,8 +46,8 @@ type PointRetention struct {
 	rest string // of a newer server
 }
 
-// BackupPolicy is the repository for all backups. Passphrase protects a new one, or opens an existing one; it is not
-// stored.
+// BackupPolicy is a request to set up the repository for all backups. Passphrase protects a new repository, or opens an
+// existing one. It is not stored.
 type BackupPolicy struct {
 	Schedule          string          `json:"schedule,omitempty"`
 	TimeZone          string          `json:"time_zone,omitempty"`
@@ -59,18 +59,17 @@ type BackupPolicy struct {
 	Passphrase        string          `json:"passphrase"`
 }
 
-// BackupPolicyChange is the body of PATCH /backups/policy. Settings of the backup policy. Those that are left out stay
-// as they are.
+// BackupPolicyChange is a change to the backup policy's settings. Omitted fields are left unchanged.
 type BackupPolicyChange struct {
-	// Schedule: a cron expression, or off; at first 0 3 * * *.
+	// Schedule: when backups run: a cron expression, or off. Initially 0 3 * * *.
 	Schedule string `json:"schedule,omitempty"`
-	// TimeZone: the IANA time zone of all schedules; at first UTC.
+	// TimeZone: the IANA time zone of all schedules. Initially UTC.
 	TimeZone string          `json:"time_zone,omitempty"`
 	Keep     *PointRetention `json:"keep,omitempty"`
-	// VerifySchedule: when restores are tested: a cron expression, or off; at first 0 5 * * 0.
+	// VerifySchedule: when restores are tested: a cron expression, or off. Initially 0 5 * * 0.
 	VerifySchedule string `json:"verify_schedule,omitempty"`
-	// KeepHours: for how many hours all recovery points are kept, in addition to those of Keep; at first 48.
+	// KeepHours: how many hours to keep all recovery points, in addition to those that Keep retains. Initially 48.
 	KeepHours *int `json:"keep_hours,omitempty"`
-	// VerifyBudgetBytes: how much scheduled restore tests download in a month; 0 for no limit, at first 50 GiB.
+	// VerifyBudgetBytes: how much scheduled restore tests may download per month; 0 for no limit. Initially 50 GiB.
 	VerifyBudgetBytes *int `json:"verify_budget_bytes,omitempty"`
 }

@@ -7,43 +7,43 @@ import "time"
 // BackupSchedule is a backup schedule of a volume.
 type BackupSchedule struct {
 	Name string `json:"name"`
-	// Namespace: that of the volume.
+	// Namespace: the volume's namespace.
 	Namespace string `json:"namespace"`
 	Volume    string `json:"volume"`
 	Schedule  string `json:"schedule"`
 	TimeZone  string `json:"time_zone"`
-	// Contents: files, or the kind of its dumps: postgres, mysql, redis or custom.
+	// Contents: files, or the kind of dump: postgres, mysql, redis or custom.
 	Contents  string `json:"contents"`
 	Target    string `json:"target"`
 	Encrypted bool   `json:"encrypted"`
 	Suspended bool   `json:"suspended"`
-	// Status: that of the last backup: running, succeeded, failed, or waiting before the first.
+	// Status: the status of the last backup: running, succeeded or failed. It is waiting before the first backup.
 	Status        string     `json:"status"`
 	RunningSince  *time.Time `json:"running_since"`
 	LastSuccessAt *time.Time `json:"last_success_at"`
 	LastStored    *string    `json:"last_stored"`
 	LastError     *string    `json:"last_error"`
-	// Failures: the number of failed backups since the last one that succeeded.
+	// Failures: the number of failed backups since the last successful one.
 	Failures int `json:"failures"`
 	// Skipped: the last backup that was skipped, and why.
 	Skipped      string     `json:"skipped"`
 	NextBackupAt *time.Time `json:"next_backup_at"`
 	CreatedAt    time.Time  `json:"created_at"`
 	UpdatedAt    time.Time  `json:"updated_at"`
-	// Verification: the status of the last one, as Status; null before the first.
+	// Verification: the status of the last verification, with the same values as Status. Null before the first.
 	Verification string `json:"verification"`
-	// VerifiedAt: when the last verification has ended.
+	// VerifiedAt: when the last verification finished.
 	VerifiedAt *time.Time `json:"verified_at"`
-	// Owner: the user for whom it acts; null if there is none.
+	// Owner: the user on whose behalf the schedule runs, or null.
 	Owner string `json:"owner"`
-	// Warnings: about its settings, such as a missing retention.
+	// Warnings: problems with the settings, such as a missing retention policy.
 	Warnings         *[]string     `json:"warnings"`
 	Last             *BackupResult `json:"last"`
 	Spec             *BackupSpec   `json:"spec"`
 	LastVerification *BackupResult `json:"last_verification"`
 }
 
-// BackupSpec is a backup schedule to create, or to replace another one.
+// BackupSpec is the request to create or replace a backup schedule.
 type BackupSpec struct {
 	Name           string          `json:"name"`
 	Volume         string          `json:"volume"`
@@ -56,23 +56,22 @@ type BackupSpec struct {
 	VerifySchedule string          `json:"verify_schedule,omitempty"`
 	Incremental    bool            `json:"incremental,omitempty"`
 	Target         BackupTarget    `json:"target"`
-	// Passphrase: encrypts the backups. It is never returned. A change without it keeps the stored one; "" turns
-	// encryption off.
+	// Passphrase: encrypts the backups, and is never returned. If an update omits it, the stored passphrase is kept. An
+	// empty string turns encryption off.
 	Passphrase *string `json:"passphrase,omitempty"`
-	// Dump: if given, the backups are the output of a command, and not archives of the volume's files.
+	// Dump: if set, each backup is the output of a command instead of an archive of the volume's files.
 	Dump *BackupDump `json:"dump,omitempty"`
-	// Approve: whether the dump's commands may have the access to its node that the app has now, also if they do not
-	// change. New commands always get it. The user must have that access.
+	// Approve: whether to grant the dump commands the node access that the app currently has, even if the commands are
+	// unchanged. New commands always get it. The user must have that access.
 	Approve bool `json:"approve,omitempty"`
-	// RunNow: for a new schedule, whether to make the first backup as soon as the volume's apps serve.
+	// RunNow: for a new schedule, whether to make the first backup as soon as the volume's apps are serving.
 	RunNow bool `json:"run_now,omitempty"`
 
 	rest string // of a newer server
 }
 
-// BackupRetention is part of what POST /backup-schedules takes. Which backups are kept: the newest Count, unless they
-// are older than Age. The newest three are kept whatever their age, unless Count is lower. Without both limits, all
-// backups are kept.
+// BackupRetention is the retention policy: keep the newest Count backups, unless they are older than Age. The newest
+// three are kept regardless of age, unless Count is lower. If neither limit is set, all backups are kept.
 type BackupRetention struct {
 	Count int    `json:"count,omitempty"`
 	Age   string `json:"age,omitempty"`
@@ -110,7 +109,7 @@ type BackupResult struct {
 	Message string `json:"message"`
 }
 
-// BackupStarted is the number of a started backup or verification.
+// BackupStarted is the response to starting a backup or a verification, including its number.
 type BackupStarted struct {
 	Name    string `json:"name"`
 	Number  int    `json:"number"`
@@ -122,48 +121,49 @@ type StoredBackup struct {
 	// Name: the value for backup in POST /volumes/{volume_name}/restore.
 	Name  string `json:"name"`
 	Bytes int64  `json:"bytes"`
-	// Warning: for the newest backup, why it may not be the wanted one; otherwise null.
+	// Warning: for the newest backup, a reason why it may be the wrong one to restore; otherwise null.
 	Warning string `json:"warning"`
 }
 
-// StackBackup is the backups of a stack, or of the apps, jobs and volumes of another namespace.
+// StackBackup is the backup status of a stack, or of the apps, jobs and volumes in a namespace that is not a stack.
 type StackBackup struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
-	// Status: unprotected without a policy, waiting before the first backup, and off without a schedule.
+	// Status: unprotected without a backup policy, waiting before the first backup, and off without a schedule.
 	Status string `json:"status"`
-	// Message: what a backup waits for, or the error or warning of the last one.
+	// Message: what a backup is waiting for, or the error or warning of the last backup.
 	Message string `json:"message"`
 	// LastSuccessAt: when the last successful backup started.
 	LastSuccessAt *time.Time `json:"last_success_at"`
 	// LastGoodPoint: the recovery point of that backup.
 	LastGoodPoint string `json:"last_good_point"`
-	// Consistency: the weakest method of that backup; null without volumes.
+	// Consistency: the weakest consistency method that the backup used. Null if it has no volumes.
 	Consistency  string              `json:"consistency"`
 	NextBackupAt *time.Time          `json:"next_backup_at"`
 	Unprotected  []UnprotectedData   `json:"unprotected"`
 	Settings     StackBackupSettings `json:"settings"`
 	Last         *StackBackupResult  `json:"last"`
 	RestoreTest  RestoreTest         `json:"restore_test"`
-	// Uncovered: what the stack needs and LastGoodPoint lacks.
+	// Uncovered: data that the stack needs but LastGoodPoint lacks.
 	Uncovered []UnprotectedData `json:"uncovered"`
 	// DoneBytes: how much of TotalBytes the running backup has read.
 	DoneBytes  *int `json:"done_bytes"`
 	TotalBytes *int `json:"total_bytes"`
-	// Check: of all recovery points that this cluster has made of the stack.
+	// Check: the repository check of all recovery points that this cluster has made of the stack.
 	Check RepositoryCheck `json:"check"`
 	// OrphanedPoints: the IDs of the recovery points that have data but no manifest.
 	OrphanedPoints []string `json:"orphaned_points"`
 }
 
-// UnprotectedData is a volume, host path or image without a backup. Pending: whether the next backup will have it.
+// UnprotectedData is a volume, host path or image that has no backup. Pending says whether the next backup will include
+// it.
 type UnprotectedData struct {
 	Name    string `json:"name"`
 	Reason  string `json:"reason"`
 	Pending bool   `json:"pending"`
 }
 
-// StackBackupSettings is how the backups of one stack differ from the policy.
+// StackBackupSettings is a stack's overrides of the cluster's backup policy.
 type StackBackupSettings struct {
 	// Schedule: a cron expression, or off; by default the policy's schedule.
 	Schedule string `json:"schedule,omitempty"`
@@ -183,8 +183,8 @@ type StackBackupSettings struct {
 	rest string // of a newer server
 }
 
-// StackBackupResult is a backup that has ended. Point is null if nothing was stored. Message is its error or its
-// warning. Uncovered is what the stack needs and the recovery point lacks.
+// StackBackupResult is a finished backup of a stack. Point is the recovery point, or null if nothing was stored.
+// Message is the backup's error or warning. Uncovered lists data that the stack needs but the recovery point lacks.
 type StackBackupResult struct {
 	Number      int                `json:"number"`
 	Status      string             `json:"status"`
@@ -204,7 +204,7 @@ type RestoreTest struct {
 	Status string `json:"status"`
 	// Message: the progress, or the reason for the result.
 	Message string `json:"message"`
-	// Point: the recovery point of the last test that has ended, at FinishedAt.
+	// Point: the recovery point used by the last finished test, which ended at FinishedAt.
 	Point      string     `json:"point"`
 	FinishedAt *time.Time `json:"finished_at"`
 	// LastPassedAt: when a restored copy of the stack last started and passed all checks.
@@ -212,49 +212,50 @@ type RestoreTest struct {
 	NextTestAt   *time.Time `json:"next_test_at"`
 }
 
-// RepositoryCheck is the recorded result of looking for the objects of recovery points. Only a restore test reads their
-// file data.
+// RepositoryCheck is the result of checking that the backup repository still contains the objects of recovery points.
+// The check does not read file data. Only a restore test does.
 type RepositoryCheck struct {
-	// Status: unchecked if there is no result, or if the last attempt has failed.
+	// Status: unchecked if there is no result, or if the last attempt failed.
 	Status string `json:"status"`
-	// CheckedAt: when the last check was completed.
+	// CheckedAt: when the last check finished.
 	CheckedAt *time.Time `json:"checked_at"`
-	// Problems: what is damaged or has no manifest, and why there is no current result.
+	// Problems: the data that is damaged or has no manifest, and the reason if there is no current result.
 	Problems []string `json:"problems"`
 }
 
-// RequestedBackups is returned by POST /backups/run. Backups that will start as soon as possible.
+// RequestedBackups is the backups that were requested, and will start as soon as possible.
 type RequestedBackups struct {
-	// Numbers: by stack. Its backup has ended when last.number has reached this number.
+	// Numbers: the backup number for each stack. A stack's backup has ended when last.number has reached this number.
 	Numbers map[string]int `json:"numbers"`
-	// State: whether the cluster state is uploaded, too.
+	// State: whether the cluster state is uploaded too.
 	State bool `json:"state"`
 }
 
-// RecoveryPoint is a recovery point in the repository.
+// RecoveryPoint is a recovery point: one backup of a stack in the backup repository.
 type RecoveryPoint struct {
 	ID        string `json:"id"`
 	Stack     string `json:"stack"`
 	Namespace string `json:"namespace"`
-	// ClusterID: of the cluster that wrote it. A restored cluster has a new id.
+	// ClusterID: the ID of the cluster that wrote it. A restored cluster has a new ID.
 	ClusterID   string    `json:"cluster_id"`
 	CreatedAt   time.Time `json:"created_at"`
 	Consistency string    `json:"consistency"`
-	// Complete: false if it lacks an image, or has a live copy of a database. It is then never restored by default.
+	// Complete: false if it lacks an image, or if a database's files were copied while in use. An incomplete point is
+	// never restored by default.
 	Complete bool `json:"complete"`
 	// Bytes: the size of its data.
 	Bytes int `json:"bytes"`
-	// AddedBytes: what it has added to the repository.
+	// AddedBytes: how much it added to the size of the repository.
 	AddedBytes int               `json:"added_bytes"`
 	Volumes    []PointVolume     `json:"volumes"`
 	Uncovered  []UnprotectedData `json:"uncovered"`
-	// Pinned: whether it is kept until it is unpinned.
+	// Pinned: whether it is retained until it is unpinned.
 	Pinned bool `json:"pinned"`
-	// Check: whether the repository still has its objects, which Complete does not say.
+	// Check: whether the repository still has its objects. This is independent of Complete.
 	Check RepositoryCheck `json:"check"`
 }
 
-// PointVolume is a volume in a recovery point, or with HostPath a host path.
+// PointVolume is a volume in a recovery point, or a host path if HostPath is set.
 type PointVolume struct {
 	Name        string `json:"name"`
 	Consistency string `json:"consistency"`

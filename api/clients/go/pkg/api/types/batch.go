@@ -2,15 +2,15 @@
 
 package types
 
-// Operation is an operation of a batch.
+// Operation is part of what POST /batch takes. One API operation in a batch request.
 type Operation struct {
 	Method string `json:"method"`
-	// Path: below /api; it may have a query.
+	// Path: the path relative to /api. It may include a query string.
 	Path string `json:"path"`
 	Body any    `json:"body,omitempty"`
 }
 
-// OperationResult is the result of an operation of a batch: its Data, or an Error.
+// OperationResult is the result of one operation in a batch: its Data, or an Error.
 type OperationResult struct {
 	Success bool           `json:"success"`
 	Status  int            `json:"status"`

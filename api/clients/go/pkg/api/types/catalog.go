@@ -4,16 +4,16 @@ package types
 
 import "time"
 
-// Templates is the templates that were found, the best first.
+// Templates is the templates that match a search, best match first.
 type Templates struct {
 	Templates []Template `json:"templates"`
-	// Categories: those of all templates, with their numbers.
+	// Categories: the categories of all templates, each with its number of templates.
 	Categories map[string]int `json:"categories"`
-	// Warnings: name the sources that could not be fetched.
+	// Warnings: the sources that could not be fetched.
 	Warnings []string `json:"warnings"`
 }
 
-// Template is a template. Its texts are those of its author.
+// Template is a template in the app catalog. Its descriptive texts come from its author.
 type Template struct {
 	// ID: its source and its name, such as coolify/ghost.
 	ID          string   `json:"id"`
@@ -23,17 +23,17 @@ type Template struct {
 	Description string   `json:"description"`
 	Category    string   `json:"category"`
 	Tags        []string `json:"tags"`
-	// Website: begins with https:// or http://, or is "".
+	// Website: a URL that begins with https:// or http://, or "".
 	Website string `json:"website"`
-	// Licence: of the template, not of the app.
+	// Licence: the licence of the template, not of the app.
 	Licence string `json:"licence"`
 	// Problem: why it cannot be installed; "" if no reason is known.
 	Problem string `json:"problem"`
-	// Logo: the path of its logo on any node, outside /api, which needs no login; "" if it has none.
+	// Logo: the path of its logo on any node, which is outside /api and needs no login; "" if it has none.
 	Logo string `json:"logo"`
 }
 
-// TemplateDetail is a template with what it needs.
+// TemplateDetail is a template with its variables, images and requirements.
 type TemplateDetail struct {
 	ID          string             `json:"id"`
 	Name        string             `json:"name"`
@@ -50,49 +50,49 @@ type TemplateDetail struct {
 	Commit      string             `json:"commit"`
 	NeedsDomain bool               `json:"needs_domain"`
 	Variables   []TemplateVariable `json:"variables"`
-	// Images: by service.
+	// Images: the image of each service.
 	Images map[string]string `json:"images"`
-	// Ports: those that it publishes on the nodes; of a range, the first.
+	// Ports: the ports that it publishes on the nodes; for a range, only the first.
 	Ports []int `json:"ports"`
 	// Wants: the node access, published ports and external volumes that it requires, as text.
 	Wants        []string `json:"wants"`
 	Instructions string   `json:"instructions"`
 }
 
-// TemplateVariable is a variable of a template, which values can set.
+// TemplateVariable is a template variable, which can be set through values.
 type TemplateVariable struct {
 	Name string `json:"name"`
-	// Default: "" if it is generated.
+	// Default: the default value; "" if the value is generated.
 	Default string `json:"default"`
-	// IsRequired: whether it has neither a default nor a generated value, and the template needs one.
+	// IsRequired: whether the template needs a value and has neither a default nor a generated one.
 	IsRequired  bool `json:"is_required"`
 	IsGenerated bool `json:"is_generated"`
 	IsSecret    bool `json:"is_secret"`
 }
 
-// TemplateInstall is a template to install, or to update a stack to. What an earlier installation was given stays if it
-// is left out.
+// TemplateInstall is a request to install a template, or to update a stack from it. Omitted fields keep their earlier
+// values.
 type TemplateInstall struct {
-	// Template: such as ghost or coolify/ghost.
+	// Template: the template's name or ID, such as ghost or coolify/ghost.
 	Template string `json:"template,omitempty"`
-	// TemplateFiles: in place of Template, the texts of one template's files by their paths.
+	// TemplateFiles: instead of Template, the contents of one template's files by path.
 	TemplateFiles map[string]string `json:"template_files,omitempty"`
-	// Name: of the stack; by default the template's name.
+	// Name: the stack's name; by default the template's name.
 	Name string `json:"name,omitempty"`
-	// Domain: of the app. Further services with a domain get names below it.
+	// Domain: the app's domain. Other services that need a domain get subdomains of it.
 	Domain string `json:"domain,omitempty"`
-	// Values: of the template's variables.
+	// Values: values for the template's variables.
 	Values map[string]string `json:"values,omitempty"`
-	// Ports: for a port that the template publishes on the nodes, the one to use instead.
+	// Ports: maps a port that the template publishes on the nodes to the port to use instead.
 	Ports map[string]int `json:"ports,omitempty"`
-	// Protect: whether volumes get copies, and PostgreSQL is managed. By default, the copies follow once three nodes
-	// can have them.
+	// Protect: whether volumes are replicated and PostgreSQL is managed. By default, replication starts once three
+	// nodes support it.
 	Protect *bool `json:"protect,omitempty"`
 	// DurableResponses: whether responses to writes wait for replication, so that a failover loses none of them.
 	DurableResponses *bool `json:"durable_responses,omitempty"`
 	// Backups: adds a backup schedule to each volume that has none.
 	Backups *TemplateBackups `json:"backups,omitempty"`
-	// Revision: from the answer of a dry run. The request is refused if the template has changed since.
+	// Revision: the revision from the response to a dry run. The request is rejected if the template has changed since.
 	Revision string `json:"revision,omitempty"`
 	// DryRun: as for PUT /stacks/{stack_name}.
 	DryRun bool `json:"dry_run,omitempty"`
@@ -104,24 +104,24 @@ type TemplateInstall struct {
 	Timeout *float64 `json:"timeout,omitempty"`
 }
 
-// TemplateBackups is part of what POST /catalog/install takes. Where the backups of all volumes go. The fields are
-// those of a backup schedule.
+// TemplateBackups is the backup settings for all volumes of a template. The fields are as in a backup schedule.
 type TemplateBackups struct {
 	Target     BackupTarget `json:"target"`
 	Schedule   string       `json:"schedule,omitempty"`
 	Passphrase string       `json:"passphrase,omitempty"`
-	// Keep: by default the newest 7 backups. {} keeps all.
+	// Keep: the retention; by default the newest 7 backups. {} keeps all.
 	Keep *BackupRetention `json:"keep,omitempty"`
 }
 
-// Installation is the plan or the result of an installation. The fields from Objects on are those of a stack's deploy.
+// Installation is the plan or the result of a template installation. The fields from Objects on are as for a stack
+// deploy.
 type Installation struct {
-	// Name: of the stack.
+	// Name: the stack's name.
 	Name     string   `json:"name"`
 	Message  string   `json:"message"`
 	Template Template `json:"template"`
 	Revision string   `json:"revision"`
-	// Missing: in a dry run, the variables that need a value, and domain if that is missing. There is no plan until
+	// Missing: in a dry run, the variables that need a value, including domain if it is missing. There is no plan until
 	// they are given.
 	Missing      []TemplateVariable `json:"missing"`
 	Addresses    []string           `json:"addresses"`
@@ -129,9 +129,9 @@ type Installation struct {
 	Instructions string             `json:"instructions"`
 	// Wants: the node access, published ports and external volumes that the apps require, as text.
 	Wants []string `json:"wants"`
-	// Protection: the copies and backups that the stack gets, and what they cost.
+	// Protection: the volume replication and backups that the stack gets, and what they cost.
 	Protection []string `json:"protection"`
-	// Diff: for a stack that was installed before, the changes of its files, as a unified diff.
+	// Diff: for a stack that was installed before, the changes to its files as a unified diff.
 	Diff       string           `json:"diff"`
 	Objects    []DeployedObject `json:"objects"`
 	Warnings   []string         `json:"warnings"`
@@ -140,45 +140,47 @@ type Installation struct {
 	Deploy     *int             `json:"deploy"`
 }
 
-// TemplateLogin is a variable of a service that looks like the user or the password of its first account.
+// TemplateLogin is a service variable that appears to hold the user name or the password of the service's initial
+// account.
 type TemplateLogin struct {
 	Service string `json:"service"`
 	Name    string `json:"name"`
-	// Value: null if it is yet to be generated, or a secret that the user may not read.
+	// Value: null if it has not been generated yet, or is a secret that the user may not read.
 	Value string `json:"value"`
 }
 
-// TemplateStacks is the stacks that were installed from templates. Warnings name those that could not be checked.
+// TemplateStacks is the stacks that were installed from templates. Warnings lists those that could not be checked.
 type TemplateStacks struct {
 	Stacks   []TemplateStack `json:"stacks"`
 	Warnings []string        `json:"warnings"`
 }
 
-// TemplateStack is a stack from a template.
+// TemplateStack is a stack that was installed from a template.
 type TemplateStack struct {
 	Name     string `json:"name"`
 	Template string `json:"template"`
 	Domain   string `json:"domain"`
-	// IsOutdated: whether its source has another version of the template; null if no source has the template.
+	// IsOutdated: whether its source has a different version of the template; null if no source has the template.
 	IsOutdated *bool `json:"is_outdated"`
-	// NewImages: those that an upgrade can deploy. Null if none was found and a registry could not be checked.
+	// NewImages: the newer images that an upgrade can deploy; null if none was found and a registry could not be
+	// checked.
 	NewImages *[]NewerImage `json:"new_images"`
 }
 
-// NewerImage is a tag that points to another image than the one that a service runs.
+// NewerImage is a service whose image tag now points to a different image than the one that it runs.
 type NewerImage struct {
 	Service string `json:"service"`
 	Image   string `json:"image"`
-	// Digest: the running one; null if it is unknown, because the registry was unreachable at the deploy.
+	// Digest: the running digest; null if it is unknown because the registry was unreachable during the deploy.
 	Digest    string `json:"digest"`
 	NewDigest string `json:"new_digest"`
 	// WasRolledBack: whether the stack was rolled back from NewDigest. An upgrade then needs retry.
 	WasRolledBack bool `json:"was_rolled_back"`
 }
 
-// TemplateUpgrade is a stack to upgrade to the newest images of its tags.
+// TemplateUpgrade is a request to upgrade a stack to the newest images for its tags.
 type TemplateUpgrade struct {
-	// Name: of the stack.
+	// Name: the stack's name.
 	Name string `json:"name"`
 	// Retry: whether to include images that were rolled back.
 	Retry bool `json:"retry,omitempty"`
@@ -201,27 +203,27 @@ type TemplateUpgrade struct {
 	rest string // of a newer server
 }
 
-// CatalogSources is the sources, in the order in which a name is looked up.
+// CatalogSources is the template sources, in the order in which template names are looked up.
 type CatalogSources struct {
 	Sources []CatalogSource `json:"sources"`
 }
 
-// CatalogSource is a collection of templates.
+// CatalogSource is a source of app catalog templates: a git repository or an uploaded folder.
 type CatalogSource struct {
 	Name string `json:"name,omitempty"`
-	// URL: of a git repository, with https://.
+	// URL: the https:// URL of a git repository.
 	URL string `json:"url,omitempty"`
-	// Branch: by default the repository's own default.
+	// Branch: the branch to read; by default the repository's default branch.
 	Branch string `json:"branch,omitempty"`
-	// Commit: the one that the templates are from, until the source is updated.
+	// Commit: the commit that the templates come from, until the source is updated.
 	Commit  string `json:"commit,omitempty"`
 	Licence string `json:"licence,omitempty"`
-	// ReadAt: null for a public collection that has not been fetched yet.
+	// ReadAt: when the source was read; null for a public collection that has not been fetched yet.
 	ReadAt *time.Time `json:"read_at,omitempty"`
-	// RepositorySecret: a secret with an access token, or with a user and a password with a colon between them.
+	// RepositorySecret: a secret that holds an access token, or a user and a password separated by a colon.
 	RepositorySecret string `json:"repository_secret,omitempty"`
-	// TemplateFiles: in place of URL, the texts of a folder's files by their paths. NAME.logo is the logo of a
-	// template, in base64.
+	// TemplateFiles: instead of URL, the contents of a folder's files by path. NAME.logo is a template's logo in
+	// base64.
 	TemplateFiles map[string]string `json:"template_files,omitempty"`
 	Templates     *int              `json:"templates,omitempty"`
 	Warnings      []string          `json:"warnings,omitempty"`

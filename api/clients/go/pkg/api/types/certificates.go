@@ -4,24 +4,24 @@ package types
 
 import "time"
 
-// Certificate is a certificate.
+// Certificate is a TLS certificate.
 type Certificate struct {
 	ID        string `json:"id,omitempty"`
 	Name      string `json:"name"`
 	Namespace string `json:"namespace,omitempty"`
 	// Domains: the names for which it is valid.
 	Domains []string `json:"domains,omitempty"`
-	// Source: uploaded, or who issues it to the cluster: an acme server, or the cluster itself.
+	// Source: uploaded, acme (issued by an ACME server), or cluster (issued by the cluster itself).
 	Source string `json:"source,omitempty"`
-	// Status: pending while there is none yet, or it is not valid yet.
+	// Status: pending until the certificate has been issued and its validity period has begun.
 	Status string `json:"status,omitempty"`
-	// Reason: why there is none, or why it is not renewed, in the words of the ACME server; else what may keep clients
-	// from trusting it. "" if all is well.
+	// Reason: the ACME server's explanation of why it was not issued or renewed, or else why clients may not trust it.
+	// Empty if there is no problem.
 	Reason string `json:"reason,omitempty"`
 	Issuer string `json:"issuer,omitempty"`
-	// ExpiresAt: null while there is none yet.
+	// ExpiresAt: null until the certificate has been issued.
 	ExpiresAt *time.Time `json:"expires_at,omitempty"`
-	// RenewsAt: when the cluster renews it, or tries again after a failure; null for uploaded ones.
+	// RenewsAt: when the cluster will renew it, or retry after a failure. Null for uploaded certificates.
 	RenewsAt    *time.Time `json:"renews_at,omitempty"`
 	CreatedAt   *time.Time `json:"created_at,omitempty"`
 	UpdatedAt   *time.Time `json:"updated_at,omitempty"`
@@ -50,8 +50,8 @@ type CertificateDetail struct {
 
 // CertificateContents is the contents of a certificate.
 type CertificateContents struct {
-	// Certificate: in PEM, with the certificates of the CAs between it and the root; in any order.
+	// Certificate: the certificate in PEM format, together with its intermediate CA certificates, in any order.
 	Certificate string `json:"certificate"`
-	// Key: the private key in PEM, without a passphrase. It may be in Certificate instead.
+	// Key: the private key in PEM format, without a passphrase. It may be included in Certificate instead.
 	Key string `json:"key,omitempty"`
 }

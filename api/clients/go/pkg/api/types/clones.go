@@ -2,32 +2,34 @@
 
 package types
 
-// DataRollback is the body of POST /stacks/{stack_name}/rollback-data. What to roll back to; by default the state
-// before the last deploy. The body may be left out.
+// DataRollback is the target of a rollback with data. Defaults to the state before the last deploy. The body is
+// optional.
 type DataRollback struct {
 	// To: the number of the deploy whose code and data to restore.
 	To *int `json:"to,omitempty"`
 	// Point: the ID or time of a recovery point to use instead.
 	Point string `json:"point,omitempty"`
-	// Partial: whether to restore the deploy's snapshots even if some volumes have none, instead of a backup.
+	// Partial: whether to restore the deploy's snapshots even if some volumes have none, instead of using a backup.
 	Partial bool `json:"partial,omitempty"`
 	// DryRun: whether to only check the rollback, and report what it would change.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
-// StackClone is a new clone.
+// StackClone is a request to clone a stack.
 type StackClone struct {
-	// Target: an unused namespace.
+	// Target: the namespace of the clone, which must be unused.
 	Target string `json:"target"`
-	// Point: the ID or time of a recovery point; by default the newest, or the live data if the stack has no backup.
+	// Point: the ID or time of a recovery point. Defaults to the newest, or to the live data if the stack has no
+	// backup.
 	Point string `json:"point,omitempty"`
-	// AllowOutbound: whether its containers may reach the internet, the nodes and published ports.
+	// AllowOutbound: whether the clone's containers may reach the internet, the nodes and published ports.
 	AllowOutbound bool `json:"allow_outbound,omitempty"`
 	// DryRun: whether to only check the clone, and report what it would create.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
-// RequestedRestoreTests is the stacks whose tests are queued. restore_test in each one's backup status has the result.
+// RequestedRestoreTests is the stacks whose restore tests were queued. The result appears in restore_test of each
+// backup status.
 type RequestedRestoreTests struct {
 	Stacks []string `json:"stacks"`
 }

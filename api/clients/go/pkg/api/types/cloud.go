@@ -4,24 +4,24 @@ package types
 
 import "time"
 
-// CloudProvider is an account at a cloud, and a region of it.
+// CloudProvider is a cloud provider account and region.
 type CloudProvider struct {
 	Name string `json:"name,omitempty"`
 	// ProviderType: aws, azure, gcp, hetzner or digitalocean.
 	ProviderType string `json:"provider_type"`
-	// Region: in the provider's words, such as eu-central-1 or fsn1.
+	// Region: the provider's name for the region, such as eu-central-1 or fsn1.
 	Region string `json:"region"`
 	// Secret: the secret with the credentials. Without it, the role of the cluster's own machines is used.
 	Secret any `json:"secret,omitempty"`
-	// Project: the project of Google Cloud, by default that of the credentials, or the resource group of Azure.
+	// Project: the Google Cloud project (by default the credentials' project), or the Azure resource group.
 	Project string `json:"project,omitempty"`
-	// Network: where new machines are: a subnet or network. By default the provider chooses.
+	// Network: the subnet or network for new machines. By default the provider chooses.
 	Network string `json:"network,omitempty"`
-	// SshKeys: those that may log in to new machines: names or ids at the provider, or public keys where it has none.
+	// SshKeys: the SSH keys for new machines: names or IDs at the provider, or public keys if it stores no keys.
 	SshKeys []string `json:"ssh_keys,omitempty"`
-	// Firewalls: of new machines: security groups, firewalls or network tags.
+	// Firewalls: the security groups, firewalls or network tags for new machines.
 	Firewalls []string `json:"firewalls,omitempty"`
-	// Role: of new machines: an instance profile of AWS, a service account of Google or a managed identity of Azure.
+	// Role: the AWS instance profile, Google service account or Azure managed identity for new machines.
 	Role string `json:"role,omitempty"`
 	// Endpoint: the URL of the API, by default the provider's own.
 	Endpoint string `json:"endpoint,omitempty"`
@@ -29,7 +29,7 @@ type CloudProvider struct {
 	rest string // of a newer server
 }
 
-// InstanceType is a size of machines.
+// InstanceType is a machine size that a provider offers.
 type InstanceType struct {
 	Name        string  `json:"name"`
 	CPUCores    float64 `json:"cpu_cores"`
@@ -37,19 +37,19 @@ type InstanceType struct {
 	DiskBytes   int     `json:"disk_bytes"`
 	// Architecture: amd64 or arm64.
 	Architecture string `json:"architecture"`
-	// HourlyPrice: in Currency, of an on-demand Linux machine; None if the provider does not report it.
+	// HourlyPrice: the on-demand price of a Linux machine, in Currency; None if the provider does not report it.
 	HourlyPrice *float64 `json:"hourly_price"`
 	Currency    string   `json:"currency"`
 }
 
-// SshKey is an SSH key at a provider. ID is the value for ssh_keys.
+// SshKey is an SSH key stored at a provider. Pass its ID in a machine's ssh_keys.
 type SshKey struct {
 	ID          string `json:"id"`
 	Name        string `json:"name"`
 	Fingerprint string `json:"fingerprint"`
 }
 
-// CloudNetwork is a network or subnet for machines. ID is the value for network.
+// CloudNetwork is a network or subnet for machines. Pass its ID as a machine's network.
 type CloudNetwork struct {
 	ID    string `json:"id"`
 	Name  string `json:"name"`
@@ -59,12 +59,12 @@ type CloudNetwork struct {
 
 // CloudInstance is a machine at a cloud provider.
 type CloudInstance struct {
-	// ID: the provider's; empty until it has created the machine.
+	// ID: the provider's ID for the machine. Empty until the provider has created it.
 	ID   string `json:"id,omitempty"`
 	Name string `json:"name"`
 	// Provider: the name of a cloud provider.
 	Provider string `json:"provider"`
-	// Region: that of the provider, or none.
+	// Region: the provider's region, or empty.
 	Region       string `json:"region,omitempty"`
 	Zone         string `json:"zone,omitempty"`
 	InstanceType string `json:"instance_type"`
@@ -72,78 +72,79 @@ type CloudInstance struct {
 	PrivateIP    string `json:"private_ip,omitempty"`
 	// State: pending, running, stopping, stopped, deleting, failed or unknown.
 	State string `json:"state,omitempty"`
-	// CreatedAt: null if the provider does not say.
+	// CreatedAt: null if the provider does not report it.
 	CreatedAt *time.Time        `json:"created_at,omitempty"`
 	Tags      map[string]string `json:"tags,omitempty"`
-	// Managed: whether the cluster has created it. Others can only be listed.
+	// Managed: whether the cluster created the machine. Other machines can only be listed.
 	Managed *bool `json:"managed,omitempty"`
-	// NodeID: the node that it has become; null if it has not joined.
+	// NodeID: the machine's node ID, or null if it has not joined the cluster.
 	NodeID string `json:"node_id,omitempty"`
 	// Pool: the node pool that it belongs to.
 	Pool string `json:"pool,omitempty"`
-	// Stage: how far it is on its way to a node: installing, install_failed, installed or joined; null before its first
-	// report, and if the cluster has not created it.
+	// Stage: its progress in joining the cluster: installing, install_failed, installed or joined. Null before its
+	// first report, and for machines that the cluster did not create.
 	Stage string `json:"stage,omitempty"`
-	// Message: why it failed, or what it waits for.
+	// Message: why it failed, or what it is waiting for.
 	Message string `json:"message,omitempty"`
-	// DiskSizeGb: by default that of the type or the image.
+	// DiskSizeGb: the disk size. Defaults to that of the instance type or the image.
 	DiskSizeGb *int `json:"disk_size_gb,omitempty"`
-	// Image: in the provider's words; by default the newest Debian.
+	// Image: the provider's name for the OS image. Defaults to the newest Debian.
 	Image string `json:"image,omitempty"`
-	// Network: by default those of the provider.
+	// Network: default to the provider's settings.
 	Network string `json:"network,omitempty"`
-	// SshKeys: by default those of the provider.
+	// SshKeys: default to the provider's settings.
 	SshKeys []string `json:"ssh_keys,omitempty"`
-	// Labels: of the node that the machine becomes.
+	// Labels: the labels of the node that the machine becomes.
 	Labels map[string]string `json:"labels,omitempty"`
-	// Join: whether it becomes a node.
+	// Join: whether the machine joins the cluster as a node.
 	Join *bool `json:"join,omitempty"`
-	// DryRun: only check the request at the provider.
+	// DryRun: whether to only validate the request with the provider.
 	DryRun bool `json:"dry_run,omitempty"`
 
 	rest string // of a newer server
 }
 
-// NodePool is returned by GET /cloud/pools. Equal cloud machines, of which there are as many as containers need.
+// NodePool is a node pool: a group of identical cloud machines that scales with the needs of containers.
 type NodePool struct {
 	Name string `json:"name,omitempty"`
-	// Min: the bounds of the number of machines.
+	// Min: the minimum and maximum number of machines.
 	Min int `json:"min,omitempty"`
-	// Max: the bounds of the number of machines.
+	// Max: the minimum and maximum number of machines.
 	Max int `json:"max"`
 	// Provider: the name of a cloud provider.
 	Provider string `json:"provider"`
-	// InstanceType: changes of this and of the following fields apply to new machines.
+	// InstanceType: the machine type. Changes to this field and the following ones apply only to new machines.
 	InstanceType string `json:"instance_type"`
 	Zone         string `json:"zone,omitempty"`
-	// DiskSizeGb: 0 for that of the type or the image.
+	// DiskSizeGb: the disk size; 0 for the default of the instance type or image.
 	DiskSizeGb int `json:"disk_size_gb,omitempty"`
-	// Image: in the provider's words; by default the newest Debian.
+	// Image: the provider's name for the OS image; by default the newest Debian.
 	Image string `json:"image,omitempty"`
-	// Network: by default those of the provider.
+	// Network: by default the values configured for the provider.
 	Network string `json:"network,omitempty"`
-	// SshKeys: by default those of the provider.
+	// SshKeys: by default the values configured for the provider.
 	SshKeys []string `json:"ssh_keys,omitempty"`
-	// Tags: of the machines at the provider.
+	// Tags: the tags to set on the machines at the provider.
 	Tags map[string]string `json:"tags,omitempty"`
-	// Labels: of the nodes.
+	// Labels: the labels to set on the nodes.
 	Labels map[string]string `json:"labels,omitempty"`
-	// RemoveAfter: how long a machine must not have been needed before it is removed.
+	// RemoveAfter: how long a machine must be unneeded before it is removed.
 	RemoveAfter Quantity `json:"remove_after,omitempty"`
-	// MonthlyCostLimit: of all machines, in the provider's currency.
+	// MonthlyCostLimit: the limit for all machines together, in the provider's currency.
 	MonthlyCostLimit *float64 `json:"monthly_cost_limit,omitempty"`
-	// HourlyPrice: of one machine, in the same currency. By default the provider's; Google does not tell its prices.
+	// HourlyPrice: the price of one machine, in the same currency. By default the price reported by the provider;
+	// Google does not report prices.
 	HourlyPrice *float64 `json:"hourly_price,omitempty"`
-	// Machines: how many machines it has, those that are being created included.
+	// Machines: the current number of machines, including those being created.
 	Machines *int `json:"machines,omitempty"`
-	// Ready: how many of them are ready nodes.
+	// Ready: how many of those machines are ready nodes.
 	Ready *int `json:"ready,omitempty"`
-	// Deleting: how many further ones are being deleted.
+	// Deleting: how many additional machines are being deleted.
 	Deleting *int `json:"deleting,omitempty"`
-	// MonthlyCost: of Machines, in Currency; null if the price is unknown.
+	// MonthlyCost: the cost of Machines, in Currency. Null if the price is unknown.
 	MonthlyCost *float64 `json:"monthly_cost,omitempty"`
 	Currency    string   `json:"currency,omitempty"`
-	// Message: what the pool does, or why it does not do what containers need.
+	// Message: what the pool is doing, or why it cannot provide the capacity that containers need.
 	Message string `json:"message,omitempty"`
 
 	rest string // of a newer server

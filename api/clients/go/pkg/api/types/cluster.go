@@ -22,7 +22,7 @@ type Cluster struct {
 	PublicKeyPin string `json:"public_key_pin"`
 }
 
-// LeaderChanged is the result of a change of the leader.
+// LeaderChanged is the result of a leadership transfer.
 type LeaderChanged struct {
 	Leader         string `json:"leader"`
 	PreviousLeader string `json:"previous_leader"`
@@ -36,75 +36,77 @@ type TimestampCorrection struct {
 	Message   string `json:"message"`
 }
 
-// NewUpgrade is the order to upgrade the cluster.
+// NewUpgrade is the request to upgrade the cluster.
 type NewUpgrade struct {
-	// Source: the node whose program all nodes get; by default the one with the newest program.
+	// Source: the node whose Hivemind build is installed on all nodes. Defaults to the node with the newest build.
 	Source string `json:"source,omitempty"`
-	// DryRun: only check the cluster, and answer what would be done.
+	// DryRun: whether to only check the cluster, and report what would be done.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // Upgrade is an upgrade of all nodes to the Hivemind build of the node Source.
 type Upgrade struct {
-	// ID: "" for a dry run.
+	// ID: the upgrade's ID; "" for a dry run.
 	ID     string `json:"id"`
 	Status string `json:"status"`
 	Source string `json:"source"`
-	// Version: of the new build.
+	// Version: the version of the new build.
 	Version string `json:"version"`
-	// Digest: identifies the new build, even among builds of one version.
+	// Digest: identifies the new build, even among builds of the same version.
 	Digest     string     `json:"digest"`
 	StartedAt  time.Time  `json:"started_at"`
 	FinishedAt *time.Time `json:"finished_at"`
 	Message    string     `json:"message"`
-	// Backup: the file on the source's machine with the cluster's state before the upgrade; null if none was needed.
+	// Backup: the file on the source node's machine that holds the cluster state from before the upgrade; null if none
+	// was needed.
 	Backup   string   `json:"backup"`
 	Warnings []string `json:"warnings"`
-	// Nodes: all members. Waiting ones are in upgrade order, which changes with the leader.
+	// Nodes: all members. Waiting nodes are listed in upgrade order, which changes with the leader.
 	Nodes []NodeUpgrade `json:"nodes"`
 }
 
-// NodeUpgrade is part of what POST /cluster/upgrade returns. One node of an upgrade.
+// NodeUpgrade is part of what POST /cluster/upgrade returns. One node's part in a cluster upgrade.
 type NodeUpgrade struct {
 	NodeID string `json:"node_id"`
 	Status string `json:"status"`
-	// Method: how it was installed: script, deb, uv, container, clone or other; "" if its version does not say.
+	// Method: how Hivemind was installed: script, deb, uv, container, clone or other; "" if the node's version does not
+	// report it.
 	Method string `json:"method"`
-	// Version: before the upgrade.
+	// Version: the node's version before the upgrade.
 	Version string `json:"version"`
 	// Digest: identifies its Hivemind build before the upgrade; "" if its version does not report one.
 	Digest  string `json:"digest"`
 	Message string `json:"message"`
-	// Command: upgrades a node with the status manual, as root on its machine.
+	// Command: for a node with the status manual, the command that upgrades it when run as root on its machine.
 	Command string `json:"command"`
-	// Log: the last log lines of the new version on a node that has rolled back.
+	// Log: for a node that rolled back, the last log lines of the new version.
 	Log []string `json:"log"`
 }
 
-// GossipKey is a key that encrypts gossip.
+// GossipKey is a gossip encryption key.
 type GossipKey struct {
-	// Fingerprint: identifies the key, which is never shown.
+	// Fingerprint: identifies the key. The key itself is never shown.
 	Fingerprint string   `json:"fingerprint"`
 	InUse       bool     `json:"in_use"`
 	UsedBy      []string `json:"used_by"`
 	HeldBy      []string `json:"held_by"`
-	// Unanswered: members that did not respond.
+	// Unanswered: the members that did not respond.
 	Unanswered []string `json:"unanswered"`
 }
 
-// GossipKeyChanged is the result of a change of a key.
+// GossipKeyChanged is the result of a key operation.
 type GossipKeyChanged struct {
 	Fingerprint string `json:"fingerprint"`
 	Message     string `json:"message"`
 }
 
-// LongOperation is an operation that may keep others waiting, or that waits for another.
+// LongOperation is a long-running operation that is in progress, or is blocked by another operation.
 type LongOperation struct {
 	// Namespace: null for operations on nodes and on the cluster.
 	Namespace string `json:"namespace"`
-	// Title: such as the migration migrate.
+	// Title: a short description, such as the migration migrate.
 	Title  string `json:"title"`
 	Status string `json:"status"`
-	// Message: a sentence with the command that ends it, or that ends what it waits for.
+	// Message: a sentence that names the command to stop this operation, or to stop the operation that blocks it.
 	Message string `json:"message"`
 }

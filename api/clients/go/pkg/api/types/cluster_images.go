@@ -4,22 +4,22 @@ package types
 
 import "time"
 
-// ClusterImage is an image that the cluster holds.
+// ClusterImage is an image in the cluster's registry.
 type ClusterImage struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
 	Digest    string `json:"digest"`
-	// Size: in bytes, compressed.
+	// Size: the compressed size in bytes.
 	Size          int      `json:"size"`
 	Architectures []string `json:"architectures"`
-	// Nodes: those that hold it. The others get it from them.
+	// Nodes: the nodes that store the image. Other nodes pull it from them.
 	Nodes []string `json:"nodes"`
 	// Status: available; unavailable while all of Nodes are offline; lost if no cluster node has it, as after a
-	// restore. Then build or push it again.
+	// restore. A lost image must be built or pushed again.
 	Status string `json:"status"`
 	// MadeFrom: a fingerprint of the files that it was built from; "" if it was pushed.
 	MadeFrom string `json:"made_from"`
-	// Older: how many earlier images of this name revisions of apps still use.
+	// Older: the number of earlier images with this name that app revisions still use.
 	Older    int       `json:"older"`
 	PushedAt time.Time `json:"pushed_at"`
 }

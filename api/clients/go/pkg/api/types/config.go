@@ -4,15 +4,15 @@ package types
 
 import "time"
 
-// Setting is a setting of the cluster.
+// Setting is a cluster setting.
 type Setting struct {
 	Key string `json:"key"`
 	// Value: the current value.
 	Value   any `json:"value"`
 	Default any `json:"default"`
-	// Expected: the values that are allowed.
+	// Expected: a description of the allowed values.
 	Expected    string `json:"expected"`
 	Description string `json:"description"`
-	// SetAt: null if the setting has its default.
+	// SetAt: when the setting was set; null if it has its default.
 	SetAt *time.Time `json:"set_at"`
 }

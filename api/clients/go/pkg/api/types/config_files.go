@@ -15,20 +15,20 @@ type ConfigFile struct {
 	Version   *int       `json:"version,omitempty"`
 	CreatedAt *time.Time `json:"created_at,omitempty"`
 	CreatedBy string     `json:"created_by,omitempty"`
-	// UpdatedAt: when the description or the contents were changed last.
+	// UpdatedAt: when the description or the contents last changed.
 	UpdatedAt *time.Time `json:"updated_at,omitempty"`
 	UpdatedBy string     `json:"updated_by,omitempty"`
-	// Content: up to 500 KiB.
+	// Content: the file's contents, up to 500 KiB.
 	Content string `json:"content"`
-	// Encoding: base64 for contents that are not text.
+	// Encoding: base64 for binary contents.
 	Encoding string `json:"encoding,omitempty"`
-	// AllowEmpty: whether Content may be empty, which otherwise counts as a mistake.
+	// AllowEmpty: whether Content may be empty. Otherwise, empty contents are rejected as a mistake.
 	AllowEmpty bool `json:"allow_empty,omitempty"`
 
 	rest string // of a newer server
 }
 
-// ConfigFileDetail is a config file and its users.
+// ConfigFileDetail is a config file with its versions and the objects that use it.
 type ConfigFileDetail struct {
 	ID          string            `json:"id"`
 	Name        string            `json:"name"`
@@ -46,17 +46,18 @@ type ConfigFileDetail struct {
 	UsedBy []string `json:"used_by"`
 }
 
-// ConfigFileChange is a change of a config file. Fields that are left out stay as they are.
+// ConfigFileChange is a change to a config file. Omitted fields are left unchanged.
 type ConfigFileChange struct {
 	// Content: the contents of the next version.
 	Content string `json:"content,omitempty"`
-	// Encoding: base64 for contents that are not text.
+	// Encoding: base64 for binary contents.
 	Encoding    string            `json:"encoding,omitempty"`
 	Description string            `json:"description,omitempty"`
 	Labels      map[string]string `json:"labels,omitempty"`
-	// AllowEmpty: whether Content may be empty, which otherwise counts as a mistake.
+	// AllowEmpty: whether Content may be empty. Otherwise, empty contents are rejected as a mistake.
 	AllowEmpty bool `json:"allow_empty,omitempty"`
-	// Approve: a stored version that deploys with power over nodes may reuse, whoever wrote it. Only for admins.
+	// Approve: the number of a stored version that deploys with privileged node access may reuse, regardless of who
+	// wrote it. Only admins may set this.
 	Approve *int `json:"approve,omitempty"`
 }
 

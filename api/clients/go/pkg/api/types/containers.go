@@ -4,7 +4,7 @@ package types
 
 import "time"
 
-// Container is a container: a replica of an app, or part of a run of a job.
+// Container is a container that is a replica of an app, or part of a job run.
 type Container struct {
 	ID          string `json:"id"`
 	Name        string `json:"name"`
@@ -12,16 +12,17 @@ type Container struct {
 	Namespace   string `json:"namespace,omitempty"`
 	Image       string `json:"image"`
 	ImageDigest string `json:"image_digest"`
-	// Revision: the revision of the app's history that it runs; null for jobs, and until the history has that revision.
+	// Revision: the revision in the app's history that it runs. Null for jobs, and until that revision is in the
+	// history.
 	Revision *int `json:"revision"`
-	// Standby: whether it belongs to the set of a blue-green deployment that gets no requests.
+	// Standby: whether it belongs to the idle set of a blue-green deployment, which gets no requests.
 	Standby bool `json:"standby"`
 	// Retired: whether it is being removed.
 	Retired bool   `json:"retired"`
 	Status  string `json:"status"`
-	// Message: the reason for its state, for people.
+	// Message: a human-readable reason for its state.
 	Message string `json:"message"`
-	// Findings: what its node has found in the main container, for programs.
+	// Findings: machine-readable diagnoses of the main container, from its node.
 	Findings     []Finding       `json:"findings"`
 	NodeID       string          `json:"node_id"`
 	EngineID     string          `json:"engine_id"`
@@ -33,14 +34,15 @@ type Container struct {
 	Ports        []Port          `json:"ports"`
 	Health       ContainerHealth `json:"health"`
 	RestartCount int             `json:"restart_count"`
-	// UnexpectedRestarts: the restarts since the one after its last clean exit (code 0 after a steady run).
+	// UnexpectedRestarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
+	// the restart for that exit.
 	UnexpectedRestarts int  `json:"unexpected_restarts"`
 	ExitCode           *int `json:"exit_code"`
 }
 
 // ContainerHealth is the health of a container.
 type ContainerHealth struct {
-	// Status: none for a running container without a check.
+	// Status: none for a running container without a health check.
 	Status    string     `json:"status"`
 	LastCheck *time.Time `json:"last_check"`
 }
@@ -57,7 +59,7 @@ type ContainerDetail struct {
 
 // ReplicaContainer is part of what GET /containers/{container_id} returns. One of the containers of a replica.
 type ReplicaContainer struct {
-	// Name: for the main container the name of its app or job.
+	// Name: the container's name. The main container is named after its app or job.
 	Name string `json:"name"`
 	// Role: init, main or sidecar.
 	Role         string     `json:"role"`

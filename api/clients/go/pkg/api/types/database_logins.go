@@ -2,33 +2,34 @@
 
 package types
 
-// DatabaseLogin is how to connect to an added database. It has no password.
+// DatabaseLogin is the connection details of an added database, without its password.
 type DatabaseLogin struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
 	Engine    string `json:"engine"`
-	// URL: for the stack's services, with *** as the password.
+	// URL: the URL that the stack's services use, with *** as the password.
 	URL string `json:"url"`
-	// PasswordSecret: the secret with the password.
+	// PasswordSecret: the name of the secret that holds the password.
 	PasswordSecret string `json:"password_secret"`
-	// AppliesPassword: whether the server takes each new value of that secret.
+	// AppliesPassword: whether the server automatically adopts each new value of that secret.
 	AppliesPassword bool `json:"applies_password"`
-	// OutdatedApps: the apps that still have an older value.
+	// OutdatedApps: the apps that still have an older password.
 	OutdatedApps []string `json:"outdated_apps"`
-	// StuckApps: those of them that the cluster does not update, because that has failed or they name a version.
+	// StuckApps: the outdated apps that the cluster will not update, because the update has failed or they pin a
+	// version.
 	StuckApps []string `json:"stuck_apps"`
-	// Commands: for a POSIX shell on the user's machine.
+	// Commands: commands to run in a POSIX shell on the user's machine.
 	Commands []DatabaseCommand `json:"commands"`
 }
 
-// DatabaseCommand is a command line, and what it is for.
+// DatabaseCommand is a shell command, with a short description of its purpose.
 type DatabaseCommand struct {
 	Purpose string `json:"purpose"`
 	Command string `json:"command"`
 }
 
-// DatabaseUrl is the URL of an added database, with its password. LocalURL is for the port-forward command of its
-// login.
+// DatabaseUrl is the URL of an added database, including its password. LocalURL is the URL to use while the port-
+// forward command from the connection details runs.
 type DatabaseUrl struct {
 	URL      string `json:"url"`
 	LocalURL string `json:"local_url"`

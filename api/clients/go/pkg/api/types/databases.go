@@ -4,25 +4,26 @@ package types
 
 import "time"
 
-// Database is an app with database.
+// Database is a managed database, which is an app with database set.
 type Database struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
 	Kind      string `json:"kind"`
-	// Version: the major version of its data; null until the server has run.
+	// Version: the major version of its data. Null until the server has run.
 	Version *int `json:"version"`
-	// Volume: has the data; null until the server has run.
+	// Volume: the volume that holds the data. Null until the server has run.
 	Volume string `json:"volume"`
 	// NodeID: the node of that volume.
 	NodeID string `json:"node_id"`
-	// Protection: synchronous if the node ConfirmedBy has every acknowledged commit. With alone, commits are
-	// acknowledged without a copy, and with waiting not at all. none: the volume is to have no copy. Otherwise it is
-	// stopped, or unknown if the server is not running or its node did not respond.
+	// Protection: synchronous if the node ConfirmedBy has every acknowledged commit. alone (degraded) if commits are
+	// acknowledged without being replicated. waiting if commits are not being acknowledged at all. none if the volume
+	// is not configured for replication. stopped if the app is stopped. unknown if the server is not running or its
+	// node did not respond.
 	Protection string `json:"protection"`
 	// ConfirmedBy: the synchronous standby, which is the only node that takes over automatically.
 	ConfirmedBy string `json:"confirmed_by"`
 	WithoutCopy string `json:"without_copy"`
-	// LagBytes: the WAL that this node lacks, none of which belongs to acknowledged commits.
+	// LagBytes: the amount of WAL that the standby has not received. None of it belongs to acknowledged commits.
 	LagBytes *int `json:"lag_bytes"`
 	// Message: why the protection is not synchronous.
 	Message  string        `json:"message"`
@@ -30,84 +31,85 @@ type Database struct {
 	Upgrade  *MajorUpgrade `json:"upgrade"`
 }
 
-// WalArchive is the archive of a database's WAL in the target of a backup schedule.
+// WalArchive is a database's WAL archive, which is stored in the target of a backup schedule.
 type WalArchive struct {
 	Schedule string `json:"schedule"`
-	// State: current; starting until it has a base backup; late if it lacks a commit that is over a minute old; failing
-	// after an error; or unknown while the server does not run.
+	// State: normally current. It is starting until there is a base backup, late if the archive is missing a commit
+	// that is over a minute old, failing after an error, and unknown while the server is not running.
 	State string `json:"state"`
-	// ArchivedUntil: up to which time the target has all commits.
+	// ArchivedUntil: the time up to which all commits are archived.
 	ArchivedUntil string `json:"archived_until"`
-	// PendingBytes: the WAL that the target lacks.
+	// PendingBytes: the amount of WAL that is not archived yet.
 	PendingBytes *int   `json:"pending_bytes"`
 	Problem      string `json:"problem"`
-	// LagS: the age of the oldest commit that the target may lack, in seconds.
+	// LagS: the age in seconds of the oldest commit that may not be archived yet.
 	LagS *float64 `json:"lag_s"`
 }
 
-// MajorUpgrade is the running or the last major upgrade.
+// MajorUpgrade is the current or most recent major version upgrade of a database.
 type MajorUpgrade struct {
 	ID    string `json:"id"`
 	Image string `json:"image"`
-	// Stage: checking while the app runs, converting while it is stopped, and starting until the new version serves. It
-	// ends as completed, failed, or as checked if only the check was asked for.
+	// Stage: checking while the app still runs, converting while it is stopped, and starting until the new version is
+	// serving. The final stage is completed, failed, or checked if only the check was requested.
 	Stage   string `json:"stage"`
 	Message string `json:"message"`
-	// Warnings: what the upgrade drops or could not check; empty until the check has passed.
+	// Warnings: what the upgrade drops or could not check. Empty until the check has passed.
 	Warnings   *[]string  `json:"warnings"`
 	StartedAt  time.Time  `json:"started_at"`
 	FinishedAt *time.Time `json:"finished_at"`
 }
 
-// RestoreRanges is returned by GET /databases/{app_name}/restore-ranges. What the archives of a database can restore,
-// oldest first.
+// RestoreRanges is the time ranges that a database's WAL archives can restore, oldest first.
 type RestoreRanges struct {
 	Name      string         `json:"name"`
 	Namespace string         `json:"namespace"`
 	Ranges    []RestoreRange `json:"ranges"`
-	// Problems: why the targets of some schedules could not be read, and which times a passphrase does not open.
+	// Problems: why some schedules' targets could not be read, and which times cannot be decrypted with the passphrase.
 	Problems []string `json:"problems"`
 }
 
-// RestoreRange is part of what GET /databases/{app_name}/restore-ranges returns. Times to which a database can be
-// restored, each second from First to Last.
+// RestoreRange is a time range for point-in-time recovery. The database can be restored to any second from First to
+// Last.
 type RestoreRange struct {
 	Schedule string `json:"schedule"`
 	First    string `json:"first"`
 	Last     string `json:"last"`
-	// IsPresent: whether they belong to the data that the database has now. Others are from before a restore or an
+	// IsPresent: whether the range belongs to the database's current data. Other ranges are from before a restore or an
 	// upgrade, or from another cluster.
 	IsPresent bool `json:"is_present"`
-	// History: the id of one continuous history of the data. Each restore, upgrade and new database starts a new one.
+	// History: the ID of one continuous history of the data. Each restore, upgrade and new database starts a new one.
 	History string `json:"history"`
-	// IsLatest: whether a restore to latest takes this range. None has it if the history must be named.
+	// IsLatest: whether a restore to latest uses this range. It is false for all ranges if the history must be named
+	// explicitly.
 	IsLatest bool `json:"is_latest"`
-	// ClusterID: where the server ran at the history's last base backup; null if that is not known.
+	// ClusterID: where the server ran at the history's last base backup; null if unknown.
 	ClusterID string `json:"cluster_id"`
-	// NodeID: where the server ran at the history's last base backup; null if that is not known.
+	// NodeID: where the server ran at the history's last base backup; null if unknown.
 	NodeID string `json:"node_id"`
-	// SizeBytes: of its databases at that time.
+	// SizeBytes: the size of the server's databases at that time.
 	SizeBytes *int `json:"size_bytes"`
 }
 
-// DatabaseRestore is the time to which a database goes back.
+// DatabaseRestore is a request for point-in-time recovery of a database.
 type DatabaseRestore struct {
-	// To: as in RFC 3339, by default in UTC. The result has the transactions that were committed by then. latest is the
+	// To: an RFC 3339 time, in UTC by default. The result contains the transactions committed by then. latest means the
 	// end of the archive.
 	To string `json:"to"`
-	// Replace: whether the live database gets that data. By default a new app and a new volume get it.
+	// Replace: whether to replace the live database's data. By default, the data goes to a new app and a new volume.
 	Replace bool `json:"replace,omitempty"`
-	// NewName: of these two; by default the database's with -restored.
+	// NewName: the name of that new app and volume. Defaults to the database's name with -restored appended.
 	NewName string `json:"new_name,omitempty"`
-	// Schedule: the backup schedule whose target is read; by default any that has the time.
+	// Schedule: the backup schedule whose target is read. Defaults to any schedule that covers the time.
 	Schedule string `json:"schedule,omitempty"`
-	// DryRun: only check that the time can be restored.
+	// DryRun: whether to only check that the time can be restored.
 	DryRun bool `json:"dry_run,omitempty"`
-	// History: a range's History; by default the one with the newest real data, not a new, empty database's.
+	// History: the History of a range. Defaults to the one with the newest real data, as opposed to that of a new,
+	// empty database.
 	History string `json:"history,omitempty"`
-	// Node: gets the data if the database's node is lost; by default any.
+	// Node: the node that receives the data if the database's node is lost. Defaults to any node.
 	Node string `json:"node,omitempty"`
-	// Name: the app that has the data, in Volume.
+	// Name: the app that has the restored data, which is in Volume.
 	Name       string `json:"name,omitempty"`
 	Namespace  string `json:"namespace,omitempty"`
 	Volume     string `json:"volume,omitempty"`
@@ -115,13 +117,13 @@ type DatabaseRestore struct {
 	// Backup: the base backup on which the WAL was replayed.
 	Backup  string `json:"backup,omitempty"`
 	Message string `json:"message,omitempty"`
-	// Warnings: about damaged backups that were passed over, and about other data that may have been meant.
+	// Warnings: warnings about damaged backups that were skipped, and about other data that the user may have meant.
 	Warnings *[]string `json:"warnings,omitempty"`
 
 	rest string // of a newer server
 }
 
-// DatabaseUpgrade is an upgrade that has started. upgrade of the database shows its progress and its result.
+// DatabaseUpgrade is an upgrade that has started. The database's upgrade field shows its progress and result.
 type DatabaseUpgrade struct {
 	Name      string   `json:"name"`
 	Namespace string   `json:"namespace"`

@@ -20,29 +20,29 @@ type DeploymentItem struct {
 	CompletedAt *time.Time `json:"completed_at"`
 }
 
-// NewDeployment is a change of an app. Fields that are left out stay as the app has them. An app keeps the newest 20
-// deployments that were not executed yet. Older ones are abandoned.
+// NewDeployment is a change to an app. Omitted fields keep the app's current values. An app keeps its newest 20
+// deployments that have not been executed yet. Older ones are abandoned.
 type NewDeployment struct {
 	AppName            string   `json:"app_name"`
 	Image              string   `json:"image,omitempty"`
 	ImageDigest        string   `json:"image_digest,omitempty"`
 	ImageArchitectures []string `json:"image_architectures,omitempty"`
-	// ResolveImage: whether to resolve Image to its current digest in the registry; by default as for the app.
+	// ResolveImage: whether to resolve Image to its current digest in the registry. Defaults to the app's setting.
 	ResolveImage *bool          `json:"resolve_image,omitempty"`
 	Replicas     *int           `json:"replicas,omitempty"`
 	Strategy     map[string]any `json:"strategy,omitempty"`
-	// Environment: merged into the variables of the app.
+	// Environment: variables to merge into the app's environment.
 	Environment map[string]string `json:"environment,omitempty"`
-	// Labels: merged into the labels of the app.
+	// Labels: labels to merge into the app's labels.
 	Labels map[string]string `json:"labels,omitempty"`
 }
 
-// DeploymentCreated is the result of the creation of a deployment.
+// DeploymentCreated is the result of creating a deployment.
 type DeploymentCreated struct {
 	ID      string `json:"id"`
 	AppName string `json:"app_name"`
 	Message string `json:"message"`
-	// Warnings: what the deployment cannot do as requested.
+	// Warnings: anything that the deployment cannot do as requested.
 	Warnings []string `json:"warnings"`
 }
 
@@ -64,11 +64,12 @@ type DeploymentDetail struct {
 	CompletedAt    *time.Time        `json:"completed_at"`
 	Hooks          []HookRun         `json:"hooks"`
 	FailedReplicas []FailedReplica   `json:"failed_replicas"`
-	// Reason: why the cluster began it, such as secret db-password has version 3; left out for a user's.
+	// Reason: why the cluster started the deployment, such as secret db-password has version 3. Omitted if a user
+	// started it.
 	Reason string `json:"reason"`
 }
 
-// HookRun is a hook that was started. The logs of its containers, one for each attempt, have its output.
+// HookRun is a deployment hook that has started. It has one container per attempt, whose logs contain its output.
 type HookRun struct {
 	Name       string     `json:"name"`
 	RunID      string     `json:"run_id"`
@@ -85,40 +86,40 @@ type DeploymentProgress struct {
 	Status      string `json:"status"`
 	CurrentStep int    `json:"current_step"`
 	TotalSteps  int    `json:"total_steps"`
-	// CurrentReplicas: the replicas of the target that serve now.
+	// CurrentReplicas: the number of replicas of the target revision that are currently serving.
 	CurrentReplicas int    `json:"current_replicas"`
 	TargetReplicas  int    `json:"target_replicas"`
 	Message         string `json:"message"`
-	// Awaits: promotion or winner while it waits for that decision of a user; otherwise null.
+	// Awaits: promotion or winner while the deployment waits for a user to make that decision, and otherwise null.
 	Awaits         string           `json:"awaits"`
 	FailedReplicas *[]FailedReplica `json:"failed_replicas"`
 	AppName        string           `json:"app_name"`
 }
 
-// UpdateResult is the deployment that performs an update.
+// UpdateResult is the result of starting an app update, with the ID of the deployment that performs it.
 type UpdateResult struct {
 	Name         string `json:"name"`
 	DeploymentID string `json:"deployment_id"`
 	Message      string `json:"message"`
-	// Warnings: what the update cannot do as requested.
+	// Warnings: anything that the update cannot do as requested.
 	Warnings []string `json:"warnings"`
 }
 
 // Revision is a revision in the history of an app.
 type Revision struct {
-	// Number: counts from 1.
+	// Number: the revision number, starting at 1.
 	Number      int       `json:"number"`
 	Image       string    `json:"image"`
 	ImageDigest string    `json:"image_digest"`
 	CreatedAt   time.Time `json:"created_at"`
 	Reason      string    `json:"reason"`
-	// Summary: what has changed since the revision before, such as changed image to nginx:2, env.DEBUG.
+	// Summary: the changes since the previous revision, such as changed image to nginx:2, env.DEBUG.
 	Summary string `json:"summary"`
 	Current bool   `json:"current"`
-	// ConfigVersions: the versions of config files and secrets that its replicas get, by name.
+	// ConfigVersions: the versions of the config files and secrets that its replicas use, by name.
 	ConfigVersions map[string]int `json:"config_versions"`
-	// SecretVersions: the versions of config files and secrets that its replicas get, by name.
+	// SecretVersions: the versions of the config files and secrets that its replicas use, by name.
 	SecretVersions map[string]int `json:"secret_versions"`
-	// Spec: a body of PUT /apps/{name} that restores the revision.
+	// Spec: a body for PUT /apps/{name} that restores the revision.
 	Spec map[string]any `json:"spec"`
 }

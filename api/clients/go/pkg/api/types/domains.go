@@ -4,10 +4,10 @@ package types
 
 import "time"
 
-// Domain is a domain, with the apps whose routes have it.
+// Domain is a domain, with the apps that have routes on it.
 type Domain struct {
 	Name string `json:"name"`
-	// Namespace: that of its apps. If they share it over several, that of the first one.
+	// Namespace: the namespace of its apps. If they are in several namespaces, that of the first app.
 	Namespace string `json:"namespace"`
 	// URL: the shortest URL that the domain serves.
 	URL string `json:"url"`
@@ -15,28 +15,30 @@ type Domain struct {
 	Apps []string `json:"apps"`
 	// Certificate: null for plain HTTP.
 	Certificate *DomainCertificate `json:"certificate"`
-	// AnsweringNodes: how many nodes were seen to serve it, of Nodes.
+	// AnsweringNodes: how many of the Nodes have been observed serving the domain.
 	AnsweringNodes int `json:"answering_nodes"`
 	Nodes          int `json:"nodes"`
-	// Message: why clients get no response: a problem of nodes, of the certificate or of the apps. "" if all is well.
+	// Message: why clients get no response, which may be a problem with nodes, the certificate or the apps. Empty if
+	// there is no problem.
 	Message string `json:"message"`
-	// Status: online if nodes were seen to serve it, and nothing is wrong; degraded if a node cannot, or some responses
-	// fail or are slow; offline if no node serves it; maintenance; unknown until the first response.
+	// Status: online if nodes have been observed serving the domain and there is no problem. degraded if a node cannot
+	// serve it, or some responses fail or are slow. offline if no node serves it. maintenance in maintenance mode.
+	// unknown until the first response.
 	Status string `json:"status"`
 }
 
-// DomainCertificate is the certificate of a domain.
+// DomainCertificate is the TLS certificate of a domain.
 type DomainCertificate struct {
-	// Name: null while there is none.
+	// Name: null until there is a certificate.
 	Name   string `json:"name"`
 	Status string `json:"status"`
-	// Reason: why there is none, or why it is not renewed; else what may keep clients from trusting it. "" if all is
-	// well.
+	// Reason: why the certificate was not issued or renewed, or else why clients may not trust it. Empty if there is no
+	// problem.
 	Reason    string     `json:"reason"`
 	ExpiresAt *time.Time `json:"expires_at"`
 }
 
-// DomainDetail is a domain with its routes and all nodes.
+// DomainDetail is a domain with its routes and its status on each node.
 type DomainDetail struct {
 	Name           string             `json:"name"`
 	Namespace      string             `json:"namespace"`
@@ -50,19 +52,20 @@ type DomainDetail struct {
 	Routes         []DomainRoute      `json:"routes"`
 	ByNode         []DomainNode       `json:"by_node"`
 	Maintenance    bool               `json:"maintenance"`
-	// Page: the HTML that visitors get while no replica responds, and during maintenance; "" for the built-in page.
+	// Page: the HTML shown to visitors during maintenance and while no replica responds. Empty if the built-in page is
+	// used.
 	Page string `json:"page"`
 }
 
-// DomainRoute is a route of a domain.
+// DomainRoute is an HTTP route on a domain.
 type DomainRoute struct {
-	// URL: the address of its path.
+	// URL: the route's URL, including its path.
 	URL       string `json:"url"`
 	App       string `json:"app"`
 	Namespace string `json:"namespace"`
-	// ServingReplicas: how many replicas take its requests; null for a redirect.
+	// ServingReplicas: how many replicas receive its requests. Null for a redirect.
 	ServingReplicas *int `json:"serving_replicas"`
-	// Settings: the route as the app's spec has it.
+	// Settings: the route as defined in the app's spec.
 	Settings HttpRoute `json:"settings"`
 }
 

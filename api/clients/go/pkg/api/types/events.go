@@ -2,9 +2,9 @@
 
 package types
 
-// Event is an event as clients get it.
+// Event is an event, in the form in which clients receive it.
 type Event struct {
-	// Type: with an underscore, such as container_created.
+	// Type: the event type, spelled with an underscore, such as container_created.
 	Type string         `json:"type"`
 	Data map[string]any `json:"data"`
 	ID   string         `json:"id"`

@@ -8,7 +8,7 @@ import "time"
 type Group struct {
 	Name  string   `json:"name"`
 	Roles []string `json:"roles"`
-	// Members: user ids.
+	// Members: the members' user IDs.
 	Members   []string   `json:"members"`
 	CreatedAt *time.Time `json:"created_at,omitempty"`
 

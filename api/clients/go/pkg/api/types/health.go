@@ -6,32 +6,32 @@ import "time"
 
 // Health is the health of the cluster.
 type Health struct {
-	// Status: degraded while a component is not healthy, a part of a daemon fails, or an alert is critical; unhealthy
-	// without a leader, or if this node's copy of the state differs from the others.
+	// Status: degraded while a component is not healthy, a component of a daemon is failing, or an alert is critical;
+	// unhealthy if there is no leader, or if this node's copy of the state has diverged from the others.
 	Status     string               `json:"status"`
 	Components map[string]Component `json:"components"`
 	Alerts     map[string]int       `json:"alerts"`
 	NodeID     string               `json:"node_id"`
 	Leader     string               `json:"leader"`
-	// Stale: whether the node has no leader. Then containers and services are unknown, the alerts are the last ones
-	// that it has learned, and only nodes that it hears by gossip count as healthy.
+	// Stale: whether the node has no leader. In that case containers and services are unknown, the alerts are the last
+	// ones that it received, and only the nodes that it hears from by gossip count as healthy.
 	Stale        bool          `json:"stale"`
 	FailingParts []FailingPart `json:"failing_parts"`
 }
 
-// Component is the health of all nodes, all containers or all services. With the status unknown, the numbers are the
-// last ones that this node has learned.
+// Component is the combined health of all nodes, all containers or all services. If the status is unknown, the numbers
+// are the last ones that this node received.
 type Component struct {
 	Status    string `json:"status"`
 	Total     int    `json:"total"`
 	Healthy   int    `json:"healthy"`
 	Unhealthy int    `json:"unhealthy"`
-	// Unchecked: the containers that run without a check. They count as neither healthy nor unhealthy.
+	// Unchecked: the number of containers that run without a health check. They count as neither healthy nor unhealthy.
 	Unchecked int `json:"unchecked"`
 }
 
-// FailingPart is a part of a node's daemon that has met an unexpected error. Its alert names the object that caused the
-// error.
+// FailingPart is a component of a node's daemon that hit an unexpected error. Its alert names the object that caused
+// it.
 type FailingPart struct {
 	NodeID string `json:"node_id"`
 	Part   string `json:"part"`
@@ -53,14 +53,15 @@ type ContainerHealthReport struct {
 	HealthHistory       []HealthResult `json:"health_history"`
 }
 
-// HealthResult is a result of a health check.
+// HealthResult is the result of one health check.
 type HealthResult struct {
 	Timestamp time.Time `json:"timestamp"`
 	Status    string    `json:"status"`
 	Message   string    `json:"message"`
 }
 
-// NodeHealthReport is the health of a node with its history. Usages are percent of the whole node, null if unknown.
+// NodeHealthReport is the health of a node with its history. Usage values are percentages of the whole node, or null if
+// unknown.
 type NodeHealthReport struct {
 	ID             string       `json:"id"`
 	Status         string       `json:"status"`

@@ -4,7 +4,7 @@ package types
 
 import "time"
 
-// HelmRepository is a repository of charts.
+// HelmRepository is a Helm chart repository.
 type HelmRepository struct {
 	Name     string `json:"name"`
 	URL      string `json:"url"`
@@ -24,10 +24,10 @@ type HelmCharts struct {
 
 // HelmChart is a version of a chart in a repository.
 type HelmChart struct {
-	// Name: with its repository: bitnami/nginx.
+	// Name: the chart's name with its repository, such as bitnami/nginx.
 	Name    string `json:"name,omitempty"`
 	Version string `json:"version,omitempty"`
-	// AppVersion: of the application in the chart.
+	// AppVersion: the version of the application in the chart.
 	AppVersion           string `json:"app_version,omitempty"`
 	Description          string `json:"description,omitempty"`
 	Deprecated           *bool  `json:"deprecated,omitempty"`
@@ -43,7 +43,7 @@ type HelmChart struct {
 	rest string // of a newer server
 }
 
-// HelmTemplate is a chart to render. If there is a release Name, it is rendered as for its upgrade.
+// HelmTemplate is a chart to render. If the release Name exists, the chart is rendered as for an upgrade of it.
 type HelmTemplate struct {
 	Chart                string           `json:"chart"`
 	Version              string           `json:"version,omitempty"`
@@ -64,15 +64,15 @@ type HelmTemplate struct {
 	rest string // of a newer server
 }
 
-// HelmRelease is a release: a chart that was installed under a name.
+// HelmRelease is a Helm release: a chart that was installed under a name.
 type HelmRelease struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace,omitempty"`
 	Chart     string `json:"chart"`
 	Version   string `json:"version,omitempty"`
-	// Status: as in the release. While hooks run, Objects is empty.
+	// Status: the release's status. While hooks are running, Objects is empty.
 	Status string `json:"status,omitempty"`
-	// Revision: rises with each upgrade and rollback.
+	// Revision: the revision number, which increases with each upgrade and rollback.
 	Revision             *int             `json:"revision,omitempty"`
 	Updated              string           `json:"updated,omitempty"`
 	Devel                bool             `json:"devel,omitempty"`
@@ -92,13 +92,13 @@ type HelmRelease struct {
 	Message              string           `json:"message,omitempty"`
 	Notes                string           `json:"notes,omitempty"`
 	Objects              []DeployedObject `json:"objects,omitempty"`
-	// Warnings: what the objects do otherwise than on Kubernetes.
+	// Warnings: ways in which the objects behave differently than on Kubernetes.
 	Warnings []string `json:"warnings,omitempty"`
 
 	rest string // of a newer server
 }
 
-// HelmReleaseDetail is a release with what one of its revisions installed.
+// HelmReleaseDetail is a release, with the details of one of its revisions.
 type HelmReleaseDetail struct {
 	Name       string `json:"name"`
 	Namespace  string `json:"namespace"`
@@ -108,20 +108,20 @@ type HelmReleaseDetail struct {
 	Revision   int    `json:"revision"`
 	Updated    string `json:"updated"`
 	AppVersion string `json:"app_version"`
-	// Values: those that the user gave. The values of its Secrets are <hidden>, also in Notes and Objects; an upgrade
-	// that sends this word keeps the value.
+	// Values: the user-supplied values. The values of the release's Secrets appear as <hidden>, also in Notes and
+	// Objects. An upgrade that sends this placeholder keeps the stored value.
 	Values map[string]any `json:"values"`
 	Notes  string         `json:"notes"`
-	// Objects: the Kubernetes objects of the chart, also its hooks.
+	// Objects: the chart's Kubernetes objects, including its hooks.
 	Objects []map[string]any `json:"objects"`
-	// Revisions: the numbers of the revisions that are kept.
+	// Revisions: the numbers of the retained revisions.
 	Revisions []int `json:"revisions"`
-	// Description: by the user, or what the revision came from.
+	// Description: the user's description, or else the action that created the revision.
 	Description string `json:"description"`
 	// Message: why the last change failed, with the last log lines of its hook.
 	Message string     `json:"message"`
 	Hooks   []HelmHook `json:"hooks"`
-	// Apps: what the newest revision did with the apps of the release.
+	// Apps: what the newest revision did to each of the release's apps.
 	Apps []DeployedObject `json:"apps"`
 }
 
@@ -129,18 +129,18 @@ type HelmReleaseDetail struct {
 type HelmHook struct {
 	Name string `json:"name"`
 	Kind string `json:"kind"`
-	// Events: when it is created, such as post-install or test.
+	// Events: the events at which it is created, such as post-install or test.
 	Events []string `json:"events"`
 	Weight int      `json:"weight"`
-	// Status: that of the last run of its job; "" if it has not run, or if its job was deleted.
+	// Status: the status of its job's last run; "" if it has not run, or if its job was deleted.
 	Status string `json:"status"`
-	// RunID: that run, whose log the job Name has.
+	// RunID: the ID of that run, whose log is available from the job Name.
 	RunID      string     `json:"run_id"`
 	StartedAt  *time.Time `json:"started_at"`
 	FinishedAt *time.Time `json:"finished_at"`
 }
 
-// HelmUpgrade is the new chart and values of a release. Without values, it keeps those that it has.
+// HelmUpgrade is the new chart and values for a release. If no values are given, the release keeps its current ones.
 type HelmUpgrade struct {
 	Chart                string           `json:"chart"`
 	Version              string           `json:"version,omitempty"`
@@ -158,13 +158,14 @@ type HelmUpgrade struct {
 	Wait                 bool             `json:"wait,omitempty"`
 	Detach               bool             `json:"detach,omitempty"`
 	DryRun               bool             `json:"dry_run,omitempty"`
-	// ReuseValues: whether Values change those that the release has, and not those of the chart.
+	// ReuseValues: whether Values are merged over the release's current values, rather than only over the chart's
+	// defaults.
 	ReuseValues bool `json:"reuse_values,omitempty"`
-	// ResetValues: whether the release loses its values if none are given.
+	// ResetValues: whether to discard the release's values if none are given.
 	ResetValues bool `json:"reset_values,omitempty"`
 }
 
-// HelmRollback is the revision to go back to, by default the last one that worked. The other fields are those of an
+// HelmRollback is the revision to roll back to, by default the last successful one. The other fields are as for an
 // upgrade.
 type HelmRollback struct {
 	Revision *int     `json:"revision,omitempty"`
@@ -175,12 +176,12 @@ type HelmRollback struct {
 	DryRun   bool     `json:"dry_run,omitempty"`
 }
 
-// HelmTest is the body of POST /helm/releases/{release_name}/test. Which tests of a release run.
+// HelmTest is a request to run a release's tests.
 type HelmTest struct {
-	// Names: of the hooks; by default all.
+	// Names: the names of the test hooks to run. Defaults to all.
 	Names []string `json:"names,omitempty"`
-	// Timeout: how long each of them may take.
+	// Timeout: the timeout for each test.
 	Timeout Quantity `json:"timeout,omitempty"`
-	// Detach: whether to answer when the first one has started.
+	// Detach: whether to respond as soon as the first test has started.
 	Detach bool `json:"detach,omitempty"`
 }

@@ -2,41 +2,41 @@
 
 package types
 
-// History is returned by GET /history. Mean values of successive intervals.
+// History is returned by GET /history. Resource usage as mean values over successive intervals.
 type History struct {
 	// Start: when the first interval begins.
 	Start string `json:"start"`
 	// StepS: the length of an interval in seconds.
 	StepS int `json:"step_s"`
-	// Series: a row for each node, app or container.
+	// Series: one series for each node, app or container.
 	Series []UsageSum `json:"series"`
-	// Problems: nodes that did not respond. Their figures are missing.
+	// Problems: the nodes that did not respond. Their metrics are missing.
 	Problems []NodeProblem `json:"problems"`
 }
 
-// UsageSum is the usage of a node, an app or a container.
+// UsageSum is the resource usage of a node, an app or a container, as time series.
 type UsageSum struct {
-	// Name: the node's id, the name of the app, or the container's id.
+	// Name: the node's ID, the app's name, or the container's ID.
 	Name string `json:"name"`
 	// Namespace: empty for nodes.
 	Namespace string `json:"namespace"`
-	// App: of containers.
+	// App: the container's app; set only for containers.
 	App string `json:"app"`
-	// NodeID: of nodes and containers; empty for apps, which may run on several.
+	// NodeID: set for nodes and containers; empty for apps, which may run on several nodes.
 	NodeID string `json:"node_id"`
 	// CPU: cores in use.
 	CPU []float64 `json:"cpu"`
-	// Memory: bytes in use, without cached files.
+	// Memory: bytes in use, excluding cached files.
 	Memory []float64 `json:"memory"`
 	// NetworkRx: bytes received per second.
 	NetworkRx []float64 `json:"network_rx"`
 	// NetworkTx: bytes sent per second.
 	NetworkTx []float64 `json:"network_tx"`
-	// Connections: TCP connections accepted per second, also those of health checks.
+	// Connections: TCP connections accepted per second, including health checks.
 	Connections []float64 `json:"connections"`
 	// Requests: HTTP requests per second to the domains of apps.
 	Requests []float64 `json:"requests"`
-	// Errors: those among them that got a 5xx response.
+	// Errors: the requests per second that got a 5xx response.
 	Errors []float64 `json:"errors"`
 	// ResponseTime: the average time from a request to its response, in seconds.
 	ResponseTime []float64 `json:"response_time"`

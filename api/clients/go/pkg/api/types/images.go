@@ -10,39 +10,39 @@ type Image struct {
 	ID     string `json:"id"`
 	// Names: its tags.
 	Names []string `json:"names"`
-	// Digests: its names in registries, with their digests.
+	// Digests: its registry references, with their digests.
 	Digests []string `json:"digests"`
-	// Size: in bytes, with the layers that other images have, too.
+	// Size: its size in bytes, including layers that are shared with other images.
 	Size int `json:"size"`
-	// Containers: the number of containers that use it, also those of other programs.
+	// Containers: the number of containers that use it, including those of other programs.
 	Containers int `json:"containers"`
 	// Pulled: whether Hivemind pulled it. Other images are removed only if images.prune_foreign is on.
 	Pulled    bool      `json:"pulled"`
 	CreatedAt time.Time `json:"created_at"`
 	// LastUsed: when it was pulled or last used.
 	LastUsed time.Time `json:"last_used"`
-	// Unanswered: nodes that did not respond, so their images are missing from the list.
+	// Unanswered: the nodes that did not respond, whose images are missing from the list.
 	Unanswered []string `json:"unanswered"`
 }
 
-// Pull is the progress of a pull, in bytes.
+// Pull is the progress of an image pull, in bytes.
 type Pull struct {
 	NodeID  string `json:"node_id"`
 	Image   string `json:"image"`
 	Status  string `json:"status"`
 	Current int    `json:"current"`
-	// Total: grows while the registry names more layers.
+	// Total: the size known so far, which grows as the registry reports more layers.
 	Total int `json:"total"`
-	// Unanswered: nodes that did not respond.
+	// Unanswered: the nodes that did not respond.
 	Unanswered []string `json:"unanswered"`
 }
 
 // ImagePull is an image to pull.
 type ImagePull struct {
 	Image string `json:"image"`
-	// Node: the node that pulls it; by default all nodes do.
+	// Node: the node that pulls it. Defaults to all nodes.
 	Node string `json:"node,omitempty"`
-	// Namespace: whose logins to registries are used.
+	// Namespace: the namespace whose registry credentials are used.
 	Namespace string `json:"namespace,omitempty"`
 }
 
@@ -53,7 +53,7 @@ type ImagePulled struct {
 	Message  string        `json:"message"`
 }
 
-// PulledImage is an image that a node has pulled. New: whether the node did not have it before.
+// PulledImage is an image that a node has pulled. New is true if the node did not have it before.
 type PulledImage struct {
 	NodeID string `json:"node_id"`
 	ID     string `json:"id"`
@@ -61,30 +61,31 @@ type PulledImage struct {
 	New    bool   `json:"new"`
 }
 
-// NodeProblem is a node that did not do what was asked, and why.
+// NodeProblem is a node that failed to handle a request, and the reason.
 type NodeProblem struct {
 	NodeID  string `json:"node_id"`
 	Message string `json:"message"`
 }
 
-// RegistryLogin is a login to an image registry. Password: may also be a token.
+// RegistryLogin is the body of POST /images/check-login. Credentials for an image registry. Password may also be a
+// token.
 type RegistryLogin struct {
 	Host     string `json:"host"`
 	Username string `json:"username"`
 	Password string `json:"password"`
 }
 
-// ImagePrune is the body of POST /images/prune. Which unused images to remove.
+// ImagePrune is a request to remove unused images.
 type ImagePrune struct {
-	// Node: the node that removes them; by default all nodes do.
+	// Node: the node that removes them. Defaults to all nodes.
 	Node string `json:"node,omitempty"`
-	// All: also images that Hivemind did not pull.
+	// All: whether to also remove images that Hivemind did not pull.
 	All bool `json:"all,omitempty"`
-	// DryRun: only answer what would be removed.
+	// DryRun: whether to only report what would be removed.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
-// ImagesPruned is the removed images of each node. Freed: the sum in bytes.
+// ImagesPruned is the images that were removed from each node. Freed is the total in bytes.
 type ImagesPruned struct {
 	Removed  []RemovedImage `json:"removed"`
 	Freed    int            `json:"freed"`
@@ -92,7 +93,7 @@ type ImagesPruned struct {
 	Message  string         `json:"message"`
 }
 
-// RemovedImage is an image that was removed from a node. Freed: the bytes that no other image uses.
+// RemovedImage is an image that was removed from a node. Freed is the number of bytes that no other image used.
 type RemovedImage struct {
 	NodeID string   `json:"node_id"`
 	ID     string   `json:"id"`

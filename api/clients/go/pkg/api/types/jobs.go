@@ -18,21 +18,22 @@ type Job struct {
 	LastRunID         *string    `json:"last_run_id"`
 	LastRunStatus     *string    `json:"last_run_status"`
 	LastRunAt         *time.Time `json:"last_run_at"`
-	// NextRunAt: the next time of the schedule; null if there is none.
+	// NextRunAt: the next scheduled run time, or null.
 	NextRunAt *time.Time `json:"next_run_at"`
 	// Skipped: the last run that was skipped, and why.
 	Skipped   string    `json:"skipped"`
 	CreatedAt time.Time `json:"created_at"`
 	UpdatedAt time.Time `json:"updated_at"`
-	// Owner: the user for whom its schedule acts; null if there is none.
+	// Owner: the user on whose behalf scheduled runs execute, or null.
 	Owner string `json:"owner"`
-	// Message: what the job's new version waits for before it runs; "" if nothing.
+	// Message: what the job's new version is waiting for before it can run. Empty if it is not waiting.
 	Message string `json:"message"`
 	// Spec: a body of PUT /jobs/{name}.
 	Spec *JobSpec `json:"spec"`
 }
 
-// JobSpec is the body of POST /jobs, stored and returned as it was given. Without Schedule it runs once, now.
+// JobSpec is a job specification: the body of POST /jobs, stored and returned as submitted. Without Schedule, the job
+// runs once, immediately.
 type JobSpec struct {
 	Entrypoint         []string          `json:"entrypoint,omitempty"`
 	WorkingDir         string            `json:"working_dir,omitempty"`
@@ -136,23 +137,23 @@ type JobSpec struct {
 
 // JobHistory is how many finished runs are kept, with their logs.
 type JobHistory struct {
-	// Succeeded: how many of the newest are kept. Stopped runs count as failed.
+	// Succeeded: how many of the most recent runs with that outcome are kept. Stopped runs count as failed.
 	Succeeded *int `json:"succeeded,omitempty"`
-	// Failed: how many of the newest are kept. Stopped runs count as failed.
+	// Failed: how many of the most recent runs with that outcome are kept. Stopped runs count as failed.
 	Failed *int `json:"failed,omitempty"`
 
 	rest string // of a newer server
 }
 
-// JobAnswer is the result of a change of a job.
+// JobAnswer is the result of a change to a job.
 type JobAnswer struct {
 	Name string `json:"name"`
-	// RunID: the run that it started, if any.
+	// RunID: the run that the change started, if any.
 	RunID *string `json:"run_id"`
 	// ContainerIDs: the containers of that run.
 	ContainerIDs []string `json:"container_ids"`
 	Message      string   `json:"message"`
-	// Warnings: what the change could not do as requested.
+	// Warnings: anything that the change could not do as requested.
 	Warnings []string `json:"warnings"`
 }
 
@@ -179,10 +180,10 @@ type Run struct {
 	Containers []RunContainer `json:"containers"`
 }
 
-// RunContainer is an attempt of a run.
+// RunContainer is a container that executes one attempt of a job run.
 type RunContainer struct {
 	ID string `json:"id"`
-	// Index: the part of the run, from 0.
+	// Index: the completion index that the container works on, starting at 0.
 	Index      int        `json:"index"`
 	NodeID     *string    `json:"node_id"`
 	Status     string     `json:"status"`

@@ -4,7 +4,7 @@ package types
 
 import "time"
 
-// RotatedJoinToken is the cluster's own join token after its replacement.
+// RotatedJoinToken is the cluster's new permanent join token after a rotation.
 type RotatedJoinToken struct {
 	Token   string `json:"token"`
 	Message string `json:"message"`
@@ -17,18 +17,18 @@ type JoinToken struct {
 	CreatedBy   string     `json:"created_by,omitempty"`
 	CreatedAt   *time.Time `json:"created_at,omitempty"`
 	ExpiresAt   *time.Time `json:"expires_at,omitempty"`
-	// Uses: how many nodes may join with it; by default any number.
+	// Uses: the maximum number of nodes that may join with the token. Unlimited by default.
 	Uses *int `json:"uses,omitempty"`
 	// UsedBy: the nodes that have joined with it.
 	UsedBy []string `json:"used_by,omitempty"`
-	// ExpiresIn: its lifetime; by default it has no end. One that is created with an API key ends with that key at the
-	// latest.
+	// ExpiresIn: the token's lifetime. By default it never expires. A token created with an API key expires no later
+	// than that key.
 	ExpiresIn Quantity `json:"expires_in,omitempty"`
 
 	rest string // of a newer server
 }
 
-// CreatedJoinToken is a join token with its secret.
+// CreatedJoinToken is a newly created join token, including its secret.
 type CreatedJoinToken struct {
 	ID          string     `json:"id"`
 	Description string     `json:"description"`
@@ -37,6 +37,6 @@ type CreatedJoinToken struct {
 	ExpiresAt   *time.Time `json:"expires_at"`
 	Uses        *int       `json:"uses"`
 	UsedBy      []string   `json:"used_by"`
-	// Token: for the setting Token of new nodes. Only this response contains it.
+	// Token: the value for the Token setting of new nodes. It is only returned in this response.
 	Token string `json:"token"`
 }

@@ -4,40 +4,42 @@ package types
 
 // AppLogin is the redirect back to the app.
 type AppLogin struct {
-	// URL: the address that the browser asked for, with a code that only this browser can use, within a minute.
+	// URL: the URL that the browser originally requested, plus a code that is valid for one minute and only in this
+	// browser.
 	URL string `json:"url"`
 }
 
 // LoginProvider is an OpenID Connect provider. Its redirect URI is DASHBOARD_URL/sso/NAME.
 type LoginProvider struct {
 	Name string `json:"name,omitempty"`
-	// DisplayName: on the login page, by default Name.
+	// DisplayName: the name shown on the login page; by default Name.
 	DisplayName string `json:"display_name,omitempty"`
-	// Issuer: exactly as in the provider's ID tokens, such as https://git.example.com.
+	// Issuer: the issuer URL exactly as it appears in the provider's ID tokens, such as https://git.example.com.
 	Issuer   string `json:"issuer"`
 	ClientID string `json:"client_id"`
-	// Secret: the name of the secret with the client secret; none for a public client.
+	// Secret: the name of the secret that holds the client secret; empty for a public client.
 	Secret string `json:"secret,omitempty"`
-	// DashboardURL: where browsers reach the dashboard, such as https://hive.example.com.
+	// DashboardURL: the URL at which browsers reach the dashboard, such as https://hive.example.com.
 	DashboardURL string `json:"dashboard_url"`
-	// Scopes: asked for besides openid.
+	// Scopes: the scopes to request in addition to openid.
 	Scopes []string `json:"scopes,omitempty"`
-	// UsernameClaim: names a user at the first login. Users are identified by issuer and subject.
+	// UsernameClaim: the claim that provides the user name at the first login. Users are identified by issuer and
+	// subject.
 	UsernameClaim string `json:"username_claim,omitempty"`
-	// GroupsClaim: lists the user's groups. Dots lead into objects, as in realm_access.roles.
+	// GroupsClaim: the claim that lists the user's groups. Dots select nested fields, as in realm_access.roles.
 	GroupsClaim string `json:"groups_claim,omitempty"`
-	// Mappings: only users whom one of them matches may log in.
+	// Mappings: the group mappings. Only users who match at least one may log in.
 	Mappings []GroupMapping `json:"mappings,omitempty"`
 	// SessionLifetime: how long a login lasts, at most a day.
 	SessionLifetime Quantity `json:"session_lifetime,omitempty"`
-	// OfflineLifetime: how long after a user's last login the user's API keys and stacks from git keep working.
+	// OfflineLifetime: how long a user's API keys and git-deployed stacks keep working after the user's last login.
 	OfflineLifetime Quantity `json:"offline_lifetime,omitempty"`
 
 	rest string // of a newer server
 }
 
-// GroupMapping is part of what GET /login-providers returns. Lets the members of one of the provider's groups log in,
-// and gives them a group, a tenant, both or nothing.
+// GroupMapping is part of what GET /login-providers returns. Allows members of a provider's group to log in, and
+// optionally assigns them a group and a tenant.
 type GroupMapping struct {
 	// ProviderGroup: a value of the groups claim, or * for everybody who has an account at the provider.
 	ProviderGroup string `json:"provider_group"`
@@ -56,25 +58,27 @@ type SignOnChoices struct {
 	Providers []SignOnChoice `json:"providers"`
 }
 
-// SignOnChoice is a provider as the login page shows it.
+// SignOnChoice is a single sign-on provider, as shown on the login page.
 type SignOnChoice struct {
 	Name        string `json:"name"`
 	DisplayName string `json:"display_name"`
-	// RedirectURL: the dashboard page to which the provider redirects browsers. Without a code, it starts a login.
+	// RedirectURL: the dashboard page to which the provider redirects browsers. Opening it without a code starts a
+	// login.
 	RedirectURL string `json:"redirect_url"`
 }
 
-// SignOnFlow is a login under way, which must be finished within 10 minutes.
+// SignOnFlow is a single sign-on login in progress, which must be finished within 10 minutes.
 type SignOnFlow struct {
-	// AuthorizationURL: where the person logs in.
+	// AuthorizationURL: the provider's page at which the user logs in.
 	AuthorizationURL string `json:"authorization_url"`
-	// State: comes back with the code.
+	// State: the OAuth state, which the provider returns together with the code.
 	State string `json:"state"`
-	// Flow: a sealed value that the client keeps to itself, and returns with the code.
+	// Flow: an encrypted value that the client must keep private, and send back together with the code.
 	Flow string `json:"flow"`
 }
 
-// SignOnFinish is the body of POST /auth/sso/finish. What the provider has sent back, with the Flow of the login.
+// SignOnFinish is the request to finish a single sign-on login: the provider's callback parameters and the login's
+// Flow.
 type SignOnFinish struct {
 	// Provider: the name at the end of the redirect URL at which the code arrived.
 	Provider string `json:"provider"`

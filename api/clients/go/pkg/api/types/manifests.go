@@ -2,40 +2,40 @@
 
 package types
 
-// Manifests is the body of POST /manifests. Kubernetes objects.
+// Manifests is a request to apply Kubernetes manifests.
 type Manifests struct {
-	// Objects: what the YAML documents of manifests contain.
+	// Objects: the parsed YAML documents of the manifests.
 	Objects []map[string]any `json:"objects"`
-	// Namespace: the namespace of all objects; by default the one that they name.
+	// Namespace: the namespace of all objects. Defaults to the namespace in their metadata.
 	Namespace string `json:"namespace,omitempty"`
 	// DryRun: whether to return the changes without making them.
 	DryRun bool `json:"dry_run,omitempty"`
-	// Stage: as for the deploy of a stack. Only the runs of a stack from git have them.
+	// Stage: the same as in a stack deploy. Only used when a stack is deployed from git.
 	Stage string `json:"stage,omitempty"`
-	// Atomic: as for the deploy of a stack. Only the runs of a stack from git have them.
+	// Atomic: the same as in a stack deploy. Only used when a stack is deployed from git.
 	Atomic bool `json:"atomic,omitempty"`
-	// Timeout: as for the deploy of a stack. Only the runs of a stack from git have them.
+	// Timeout: the same as in a stack deploy. Only used when a stack is deployed from git.
 	Timeout *float64 `json:"timeout,omitempty"`
 	Message string   `json:"message,omitempty"`
-	// Warnings: what the objects do otherwise than on Kubernetes.
+	// Warnings: the ways in which the objects behave differently than on Kubernetes.
 	Warnings []string `json:"warnings,omitempty"`
-	// Deferred: as in the response to a stack deploy.
+	// Deferred: the same as in the response to a stack deploy.
 	Deferred []DeployedObject `json:"deferred,omitempty"`
-	// Checkpoint: as in the response to a stack deploy.
+	// Checkpoint: the same as in the response to a stack deploy.
 	Checkpoint string `json:"checkpoint,omitempty"`
-	// Deploy: as in the response to a stack deploy.
+	// Deploy: the same as in the response to a stack deploy.
 	Deploy *int `json:"deploy,omitempty"`
 
 	rest string // of a newer server
 }
 
-// UnwantedManifests is the body of POST /manifests/delete. Kubernetes objects.
+// UnwantedManifests is a request to delete the resources that Kubernetes manifests describe.
 type UnwantedManifests struct {
-	// Objects: what the YAML documents of manifests contain.
+	// Objects: the affected resources. Resources that did not exist are omitted.
 	Objects []map[string]any `json:"objects"`
-	// Namespace: the namespace of all objects; by default the one that they name.
+	// Namespace: the namespace of all objects. Defaults to the namespace in their metadata.
 	Namespace string `json:"namespace,omitempty"`
-	// Volumes: whether to delete the volumes, too, with their data.
+	// Volumes: whether to also delete the volumes and their data.
 	Volumes bool   `json:"volumes,omitempty"`
 	Message string `json:"message,omitempty"`
 

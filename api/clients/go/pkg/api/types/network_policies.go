@@ -11,36 +11,37 @@ type NetworkPolicy struct {
 	Selector     Selector          `json:"selector"`
 	IngressRules []IngressRule     `json:"ingress_rules,omitempty"`
 	EgressRules  []EgressRule      `json:"egress_rules,omitempty"`
-	// PolicyTypes: the directions in which the selected containers may only do what a rule allows. By default ingress,
-	// and egress if there are egress rules.
+	// PolicyTypes: the directions in which the selected containers' traffic is denied unless a rule allows it. By
+	// default ingress, plus egress if there are egress rules.
 	PolicyTypes []string `json:"policy_types,omitempty"`
-	// EncryptionRequired: whether the overlay must stay encrypted while the policy exists.
+	// EncryptionRequired: whether the overlay network must stay encrypted while the policy exists.
 	EncryptionRequired bool `json:"encryption_required,omitempty"`
 	// TrafficLogging: whether the nodes log new connections.
 	TrafficLogging bool `json:"traffic_logging,omitempty"`
-	// Containers: the containers that it selects now.
+	// Containers: the containers that it currently selects.
 	Containers []string `json:"containers,omitempty"`
-	// NotEnforcedOn: the nodes without an overlay, on which it holds only for connections to published ports. The
-	// network of the node says why. Also the nodes with the condition no_isolation.
+	// NotEnforcedOn: the nodes that do not fully enforce the policy. These are nodes with the condition no_isolation,
+	// and nodes without the overlay network, where it applies only to connections to published ports. A node's network
+	// says why it has no overlay.
 	NotEnforcedOn []string `json:"not_enforced_on,omitempty"`
 
 	rest string // of a newer server
 }
 
-// Selector is part of what GET /security/network-policies returns. Selects the containers that have all of Labels and
-// meet all Expressions; without both, all containers. The label app is the name of the container's app, unless the app
-// sets that label itself. In expressions, the label kubernetes.io/metadata.name is the container's namespace.
+// Selector is part of what GET /security/network-policies returns. Selects the containers that match all Labels and
+// Expressions. An empty selector matches all. The label app is the name of the container's app, unless the app sets
+// that label itself. In expressions, the label kubernetes.io/metadata.name is the container's namespace.
 type Selector struct {
 	Labels map[string]string `json:"labels,omitempty"`
-	// Namespace: by default that of the policy. * means all namespaces.
+	// Namespace: by default the policy's namespace. * means all namespaces.
 	Namespace   string            `json:"namespace,omitempty"`
 	Expressions []LabelExpression `json:"expressions,omitempty"`
 
 	rest string // of a newer server
 }
 
-// LabelExpression is a condition on the label Key: it has one of Values (In), or it exists (Exists), or the opposite.
-// NotIn also holds for containers without the label.
+// LabelExpression is a condition on the label Key, as in Kubernetes' matchExpressions. In and NotIn compare the label
+// with Values. Exists and DoesNotExist test for its presence. NotIn also matches containers without the label.
 type LabelExpression struct {
 	Key      string   `json:"key"`
 	Operator string   `json:"operator"`
@@ -58,8 +59,8 @@ type IngressRule struct {
 	rest string // of a newer server
 }
 
-// PortRange is the ports from PortMin to PortMax, both included. ICMP has no ports. Without PortMax only PortMin
-// matches, and without both all ports match.
+// PortRange is an inclusive range of ports from PortMin to PortMax. ICMP has no ports. If PortMax is omitted, only
+// PortMin matches. If both are omitted, all ports match.
 type PortRange struct {
 	Protocol string `json:"protocol,omitempty"`
 	PortMin  int    `json:"port_min,omitempty"`
@@ -68,7 +69,7 @@ type PortRange struct {
 	rest string // of a newer server
 }
 
-// NetworkPeer is the other side of a connection. Exactly one of IPBlock, a range of addresses, and Selector is set.
+// NetworkPeer is the remote end of a connection. Exactly one of IPBlock (a CIDR range) and Selector is set.
 type NetworkPeer struct {
 	IPBlock  string    `json:"ip_block,omitempty"`
 	Selector *Selector `json:"selector,omitempty"`
@@ -77,7 +78,7 @@ type NetworkPeer struct {
 }
 
 // EgressRule is part of what GET /security/network-policies returns. Allows connections to Ports of the peers in To. An
-// empty list allows all ports, or all peers. From is another name for To; only one of both may be given.
+// empty list allows all ports, or all peers. From is an alias for To; only one of the two may be given.
 type EgressRule struct {
 	Ports []PortRange   `json:"ports,omitempty"`
 	To    []NetworkPeer `json:"to,omitempty"`

@@ -2,27 +2,29 @@
 
 package types
 
-// StackName is returned by GET /stacks/{stack_name}/availability. Whether a name is free for a new stack.
+// StackName is returned by GET /stacks/{stack_name}/availability. Whether a name is available for a new stack, and
+// which stack features the cluster supports.
 type StackName struct {
 	IsTaken bool `json:"is_taken"`
-	// Domain: an unused name below the setting domains.base; null without that setting.
+	// Domain: a suggested unused subdomain of the domains.base setting, or null if that is not set.
 	Domain string `json:"domain"`
-	// HasSettings: false until all nodes have version 0.7.0.
+	// HasSettings: whether stack settings are supported. False until all nodes run version 0.7.0.
 	HasSettings bool `json:"has_settings"`
-	// HasBuildSettings: false until all nodes have version 0.8.0.
+	// HasBuildSettings: whether build settings are supported. False until all nodes run version 0.8.0.
 	HasBuildSettings bool `json:"has_build_settings"`
 }
 
-// RepositoryInspection is the repository to read. The fields mean the same as for a stack's source.
+// RepositoryInspection is the request to inspect a git repository. The fields have the same meaning as in a stack's
+// source.
 type RepositoryInspection struct {
 	RepositoryURL    string `json:"repository_url"`
 	RepositorySecret string `json:"repository_secret,omitempty"`
 	HostKey          string `json:"host_key,omitempty"`
-	// Branch: by default, the repository's default branch.
+	// Branch: defaults to the repository's default branch.
 	Branch string `json:"branch,omitempty"`
 	Path   string `json:"path,omitempty"`
 	Format string `json:"format,omitempty"`
-	// Build: changes to the stack's build settings, to see their effect.
+	// Build: changes to the stack's build settings, to preview their effect.
 	Build            *BuildChange `json:"build,omitempty"`
 	Method           string       `json:"method,omitempty"`
 	Summary          string       `json:"summary,omitempty"`

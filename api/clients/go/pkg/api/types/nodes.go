@@ -4,7 +4,7 @@ package types
 
 import "time"
 
-// NodeFacts is the part of a node that both the list and the details have.
+// NodeFacts is the node fields that the list view and the detail view share.
 type NodeFacts struct {
 	ID           string            `json:"id"`
 	Address      string            `json:"address"`
@@ -21,7 +21,7 @@ type NodeFacts struct {
 	Draining     bool              `json:"draining"`
 	JoinedAt     time.Time         `json:"joined_at"`
 	Labels       map[string]string `json:"labels"`
-	// CloudInstance: the name of the cloud instance that has become this node; null for other machines.
+	// CloudInstance: the name of the cloud instance that runs this node, or null for other machines.
 	CloudInstance string        `json:"cloud_instance"`
 	Resources     NodeResources `json:"resources"`
 }
@@ -33,7 +33,8 @@ type Node struct {
 	Containers int `json:"containers"`
 }
 
-// NodeResources is the resources of a node: cores of CPU, and bytes. Available is what the node last reported as free.
+// NodeResources is the resources of a node: CPU in cores, memory and disk in bytes. The available amounts are those
+// that the node last reported as free.
 type NodeResources struct {
 	CPUTotal        float64 `json:"cpu_total"`
 	CPUAvailable    float64 `json:"cpu_available"`
@@ -53,7 +54,7 @@ type NodeDetail struct {
 	TakenPorts []HostPort `json:"taken_ports"`
 	// MissingPaths: paths that containers mount and that do not exist on the node.
 	MissingPaths []string `json:"missing_paths"`
-	// Devices: those in the node's CDI files.
+	// Devices: the devices listed in the node's CDI files.
 	Devices []NodeDevice `json:"devices"`
 	// Conditions: the problems of the node.
 	Conditions []NodeCondition `json:"conditions"`
@@ -79,15 +80,15 @@ type Taint struct {
 	rest string // of a newer server
 }
 
-// NodeNetwork is the part of a node in the overlay network.
+// NodeNetwork is a node's subnets and status in the overlay network.
 type NodeNetwork struct {
 	Subnet  string `json:"subnet"`
 	Subnet6 string `json:"subnet6"`
 	// OverlayStatus: connected, degraded or disabled.
 	OverlayStatus string `json:"overlay_status"`
-	// OverlayMessage: why it is not connected.
+	// OverlayMessage: why the node is not connected.
 	OverlayMessage string `json:"overlay_message"`
-	// Capabilities: what the overlay found on the machine; empty until its daemon has looked.
+	// Capabilities: the networking capabilities detected on the machine. Empty until its daemon has checked.
 	Capabilities []Capability `json:"capabilities"`
 }
 
@@ -109,13 +110,13 @@ type HostPort struct {
 type NodeDevice struct {
 	// Name: its CDI name, such as nvidia.com/gpu=0.
 	Name string `json:"name"`
-	// Reserved: whether a replica has it for itself.
+	// Reserved: whether a replica has exclusive use of it.
 	Reserved bool `json:"reserved"`
-	// ContainerID: that replica, if the user may see it.
+	// ContainerID: the ID of that replica, if the user may see it.
 	ContainerID string `json:"container_id"`
 }
 
-// NodeCondition is a problem of a node that is not lost.
+// NodeCondition is a problem on a node that is otherwise still in service.
 type NodeCondition struct {
 	// Type: engine_unavailable, disk_full, port_closed, domains_closed, no_isolation, no_memory_limits or unreachable.
 	Type string `json:"type"`
@@ -124,8 +125,8 @@ type NodeCondition struct {
 	Since   time.Time `json:"since"`
 }
 
-// NodeStoragePool is part of what GET /nodes/{node_id} returns. Whether a node can have a storage pool, which volumes
-// with copies need.
+// NodeStoragePool is part of what GET /nodes/{node_id} returns. Whether a node supports a storage pool, which
+// replicated volumes require.
 type NodeStoragePool struct {
 	Available bool `json:"available"`
 	// Kind: path for a directory on btrfs, file for a file on a loop device; empty if it is not available.
@@ -134,71 +135,74 @@ type NodeStoragePool struct {
 	Message string `json:"message"`
 }
 
-// Drain is the progress of a drain: Done of Total containers are gone.
+// Drain is the progress of a drain: Done of Total containers have left the node.
 type Drain struct {
 	Total     int              `json:"total"`
 	Done      int              `json:"done"`
 	Remaining []DrainRemaining `json:"remaining"`
-	// Copies: what becomes of the node's copies of other nodes' volumes, and of its undo data. The drain is done
-	// although they are there, but leave and the deletion of a cloud machine wait for them.
+	// Copies: messages about the node's replicas of other nodes' volumes, and about its undo data. These do not hold up
+	// the drain, but leave and the deletion of a cloud machine wait for them.
 	Copies []string `json:"copies"`
 }
 
-// DrainRemaining is part of what GET /nodes/{node_id} returns. What is still on a drained node: a container, an
-// unmounted volume with copies, or a provider's floating address.
+// DrainRemaining is a container, unmounted replicated volume, cloud floating IP or operation that remains on a draining
+// node.
 type DrainRemaining struct {
-	// ID: of the container, the name of the volume, or the address.
+	// ID: the container's ID, the volume's name, or the IP address.
 	ID string `json:"id"`
 	// App: empty for a volume or an address.
 	App string `json:"app"`
-	// Message: what it waits for.
+	// Message: what it is waiting for.
 	Message string `json:"message"`
 	// Blocked: whether it will not move automatically.
 	Blocked bool `json:"blocked"`
 	// Pinned: whether it is blocked by a volume on the node, so that waiting does not help.
 	Pinned bool `json:"pinned"`
-	// Volume: the volume with copies that it is, or whose move it waits for; else empty.
+	// Volume: the name of the replicated volume, or of the volume whose move the container is waiting for. Otherwise
+	// empty.
 	Volume string `json:"volume"`
-	// Operation: whether it is a migration, a restore or another operation that must end first.
+	// Operation: whether it is a migration, a restore or another operation that must finish first.
 	Operation bool `json:"operation"`
 }
 
-// NodeLabelChange is a change of single labels and taints.
+// NodeLabelChange is a request to change individual labels and taints of a node.
 type NodeLabelChange struct {
-	// Labels: the labels to set; null removes a label.
+	// Labels: the labels to set. A null value removes the label.
 	Labels    map[string]*string `json:"labels,omitempty"`
 	AddTaints []Taint            `json:"add_taints,omitempty"`
-	// RemoveTaints: the taints to remove, whatever their value; without effect, those with any effect.
+	// RemoveTaints: the taints to remove, regardless of their value. An entry without effect matches any effect.
 	RemoveTaints []TaintName `json:"remove_taints,omitempty"`
 }
 
-// TaintName is the taints of a key. Without Effect, those with any effect.
+// TaintName is a selector for the taints with a given key. If Effect is omitted, it matches any effect.
 type TaintName struct {
 	Key    string `json:"key"`
 	Effect string `json:"effect,omitempty"`
 }
 
-// Reboot is an order to reboot machines, one at a time.
+// Reboot is the request to reboot machines, one at a time.
 type Reboot struct {
-	// Nodes: in the order of their reboots.
+	// Nodes: the node IDs, in reboot order.
 	Nodes []string `json:"nodes,omitempty"`
-	// All: every node, the leader last, in place of Nodes.
+	// All: reboot every node, with the leader last. Use instead of Nodes.
 	All bool `json:"all,omitempty"`
-	// AcceptGap: go on although apps, floating addresses or the quorum stop while a machine is down.
+	// AcceptGap: proceed even if apps, floating IP addresses or the quorum would be unavailable while a machine is
+	// down.
 	AcceptGap bool `json:"accept_gap,omitempty"`
-	// DryRun: only check.
+	// DryRun: only run the checks.
 	DryRun bool `json:"dry_run,omitempty"`
-	// Timeout: how long each stage of a node may take: its drain, its reboot, and the return of apps and copies.
+	// Timeout: the timeout for each stage on each node: the drain, the reboot, and the recovery of apps and volume
+	// replicas.
 	Timeout Quantity `json:"timeout,omitempty"`
 }
 
-// RebootPlan is the result of the checks before a reboot.
+// RebootPlan is the result of the preflight checks for a rolling reboot.
 type RebootPlan struct {
-	// Nodes: in the order of their reboots.
+	// Nodes: the node IDs, in reboot order.
 	Nodes []string `json:"nodes"`
-	// Problems: why the reboot cannot be done. Only a dry run lists any.
+	// Problems: the reasons why the reboot cannot proceed. Only a dry run returns any.
 	Problems []string `json:"problems"`
-	// Gaps: what stops while a machine is down.
+	// Gaps: the expected downtime: what would be unavailable while a machine is down.
 	Gaps []string `json:"gaps"`
 }
 
@@ -207,24 +211,24 @@ type RebootState struct {
 	Reboot *RebootProgress `json:"reboot"`
 }
 
-// RebootProgress is a rolling reboot of machines.
+// RebootProgress is the progress of a rolling reboot.
 type RebootProgress struct {
 	ID     string `json:"id"`
 	Status string `json:"status"`
-	// Nodes: in the order of their reboots.
+	// Nodes: the node IDs, in reboot order.
 	Nodes []string `json:"nodes"`
-	// Rebooted: the nodes that are back from their reboot.
+	// Rebooted: the nodes that have rebooted and come back.
 	Rebooted []string `json:"rebooted"`
-	// NodeID: the node whose turn it is, or at which the reboot has ended.
+	// NodeID: the current node, or the node at which the reboot ended.
 	NodeID string `json:"node_id"`
 	Stage  string `json:"stage"`
-	// Message: what the stage waits for, or why the reboot has failed or was cancelled. It may name apps, and is empty
-	// without the permission to read all containers.
+	// Message: what the stage is waiting for, or why the reboot failed or was cancelled. It may name apps, so it is
+	// empty without permission to read all containers.
 	Message   string `json:"message"`
 	AcceptGap bool   `json:"accept_gap"`
-	// Cancelling: whether the reboot ends as soon as the node is back.
+	// Cancelling: whether the reboot will end as soon as the current node is back.
 	Cancelling bool `json:"cancelling"`
-	// Timeout: how long each stage may take, in seconds.
+	// Timeout: the timeout for each stage, in seconds.
 	Timeout   float64    `json:"timeout"`
 	StartedAt time.Time  `json:"started_at"`
 	EndedAt   *time.Time `json:"ended_at"`

@@ -2,13 +2,13 @@
 
 package types
 
-// AlertReceiver is returned by GET /alert-receivers. Gets the cluster's alerts, and their ends. Exactly one of the
-// fields from Webhook on is set.
+// AlertReceiver is a destination that is notified when alerts are raised and resolved. Exactly one of the target
+// fields, from Webhook to Heartbeat, must be set.
 type AlertReceiver struct {
 	Name string `json:"name,omitempty"`
 	// MinSeverity: less severe alerts are not sent.
 	MinSeverity string `json:"min_severity,omitempty"`
-	// Namespaces: only alerts about apps and other objects in these namespaces. Empty: all alerts.
+	// Namespaces: limits the alerts to apps and other objects in these namespaces. Empty means all alerts.
 	Namespaces   []string            `json:"namespaces,omitempty"`
 	Webhook      *WebhookTarget      `json:"webhook,omitempty"`
 	Slack        *SlackTarget        `json:"slack,omitempty"`
@@ -22,49 +22,47 @@ type AlertReceiver struct {
 	rest string // of a newer server
 }
 
-// WebhookTarget is part of what GET /alert-receivers returns. Gets a POST request with JSON in the format of
-// Alertmanager's webhooks.
+// WebhookTarget is a webhook that receives a POST request with JSON in Alertmanager's webhook format.
 type WebhookTarget struct {
 	URL string `json:"url,omitempty"`
-	// Secret: the secret with the login: user:password, a token, or a whole Authorization header. Without URL, its
-	// content is the URL.
+	// Secret: the name of the secret with the credentials: user:password, a token, or a whole Authorization header. If
+	// URL is empty, the secret contains the URL instead.
 	Secret any `json:"secret,omitempty"`
 
 	rest string // of a newer server
 }
 
-// SlackTarget is an incoming webhook of Slack or Mattermost. Secret: the secret with its URL.
+// SlackTarget is an incoming webhook of Slack or Mattermost. Secret names the secret that contains its URL.
 type SlackTarget struct {
 	Secret any `json:"secret"`
 
 	rest string // of a newer server
 }
 
-// EmailTarget is the mail server and the addresses to which alerts are sent.
+// EmailTarget is the mail server and the email addresses to which alerts are sent.
 type EmailTarget struct {
 	To   []string `json:"to"`
 	From string   `json:"from"`
-	// Server: the SMTP server, HOST or HOST:PORT. The port is 587 by default, and 465 with tls: tls.
+	// Server: the SMTP server, as HOST or HOST:PORT. The port defaults to 587, or to 465 with tls: tls.
 	Server string `json:"server"`
 	// Tls: starttls encrypts after the greeting, tls from the start, and off not at all.
 	Tls string `json:"tls,omitempty"`
-	// Secret: the secret with the login: user:password, or with OAuth2 the client secret.
+	// Secret: the name of the secret with the credentials: user:password or, with OAuth2, the client secret.
 	Secret any `json:"secret,omitempty"`
-	// OAuth2: the application that logs in with a token (XOAUTH2), in place of a user with a password.
+	// OAuth2: the application that logs in with a token (XOAUTH2), instead of a user with a password.
 	OAuth2 *OAuth2Client `json:"oauth2,omitempty"`
 
 	rest string // of a newer server
 }
 
-// OAuth2Client is an application that logs in to a mail server with an access token of OAuth 2, as Microsoft 365
-// requires.
+// OAuth2Client is an OAuth 2 application that logs in to a mail server with an access token, as Microsoft 365 requires.
 type OAuth2Client struct {
-	// TokenURL: where the token comes from, such as https://login.microsoftonline.com/TENANT/oauth2/v2.0/token.
+	// TokenURL: the token endpoint, such as https://login.microsoftonline.com/TENANT/oauth2/v2.0/token.
 	TokenURL string `json:"token_url"`
 	ClientID string `json:"client_id"`
-	// Scope: the scopes of the token, separated by spaces, such as https://outlook.office365.com/.default.
+	// Scope: the token's scopes, separated by spaces, such as https://outlook.office365.com/.default.
 	Scope string `json:"scope,omitempty"`
-	// User: the mailbox to log in to, by default that of from.
+	// User: the mailbox to log in to. Defaults to the from address.
 	User string `json:"user,omitempty"`
 
 	rest string // of a newer server
@@ -72,104 +70,109 @@ type OAuth2Client struct {
 
 // AlertmanagerTarget is an Alertmanager to which alerts are sent.
 type AlertmanagerTarget struct {
-	// URL: such as http://alertmanager:9093.
+	// URL: its base URL, such as http://alertmanager:9093.
 	URL string `json:"url"`
-	// Secret: the secret with the login, as for a webhook.
+	// Secret: the name of the secret with the credentials, as for a webhook.
 	Secret any `json:"secret,omitempty"`
 
 	rest string // of a newer server
 }
 
-// DiscordTarget is a webhook of a channel of Discord. Secret: the secret with its URL.
+// DiscordTarget is the webhook of a Discord channel. Secret names the secret that contains its URL.
 type DiscordTarget struct {
 	Secret any `json:"secret"`
 
 	rest string // of a newer server
 }
 
-// TelegramTarget is a chat of Telegram, to which a bot writes.
+// TelegramTarget is a Telegram chat to which a bot posts alerts.
 type TelegramTarget struct {
-	// Secret: the secret with the bot's token.
+	// Secret: the name of the secret with the bot's token.
 	Secret any `json:"secret"`
-	// ChatID: the number of the chat, or @name of a channel.
+	// ChatID: the chat's numeric id, or a channel's @name.
 	ChatID Quantity `json:"chat_id"`
-	// URL: of the Bot API, for a server of your own.
+	// URL: the URL of the Bot API, for a self-hosted server.
 	URL string `json:"url,omitempty"`
 
 	rest string // of a newer server
 }
 
-// NtfyTarget is a topic of ntfy.
+// NtfyTarget is an ntfy topic to which alerts are published.
 type NtfyTarget struct {
-	// Topic: whoever knows the name of an unprotected topic can read it, and viewers see it here.
+	// Topic: the topic's name. Anyone who knows the name of an unprotected topic can read it, and viewers can see the
+	// name here.
 	Topic string `json:"topic"`
-	// URL: of the server, without the topic.
+	// URL: the server's URL, without the topic.
 	URL string `json:"url,omitempty"`
-	// Secret: the secret with the login: an access token, or user:password.
+	// Secret: the name of the secret with the credentials: an access token, or user:password.
 	Secret any `json:"secret,omitempty"`
 
 	rest string // of a newer server
 }
 
-// HeartbeatTarget is a monitor outside, which gets a GET request while the cluster has a leader, and alerts when those
-// stop.
+// HeartbeatTarget is an external dead man's switch: it gets GET requests while the cluster has a leader, and alerts if
+// they stop.
 type HeartbeatTarget struct {
-	// Secret: the secret with the URL.
+	// Secret: the name of the secret with the URL.
 	Secret any `json:"secret"`
-	// Interval: between two requests.
+	// Interval: the time between two requests.
 	Interval Quantity `json:"interval,omitempty"`
 
 	rest string // of a newer server
 }
 
-// ExportTest is returned by POST /alert-receivers/{receiver_name}/test. Taken: whether the target has taken a test
-// item. Otherwise Message has the reason.
+// ExportTest is the result of sending a test span or log line to the configured backend.
 type ExportTest struct {
+	// Taken: whether the backend accepted it. If not, Message gives the reason.
 	Taken   bool   `json:"taken"`
 	Message string `json:"message"`
 }
 
-// Silence is returned by GET /silences. Receivers hear of no new alerts of this kind, or about this subject, until a
-// time.
+// Silence is returned by GET /silences. Suppresses notifications about new alerts of a kind, or about a subject, until
+// a given time.
 type Silence struct {
 	Name string `json:"name,omitempty"`
-	// Kind: such as node-lost. Without it, alerts of all kinds.
+	// Kind: an alert kind, such as node-lost. If unset, all kinds match.
 	Kind string `json:"kind,omitempty"`
-	// Subject: the name of an app, a node or a backup schedule. Without it, all of them.
+	// Subject: the name of an app, a node or a backup schedule. If unset, all subjects match.
 	Subject string `json:"subject,omitempty"`
-	// Until: a day, through which the silence holds, or a time.
+	// Until: a time, or a day through the end of which the silence lasts.
 	Until  string `json:"until"`
 	Reason string `json:"reason,omitempty"`
 
 	rest string // of a newer server
 }
 
-// Observability is the exports and their state on each node. Problems: nodes that did not respond.
+// Observability is the settings of all exports, and their status on each node.
 type Observability struct {
-	Metrics  MetricsExport `json:"metrics"`
-	Tracing  TracingExport `json:"tracing"`
-	Logging  LoggingExport `json:"logging"`
-	Nodes    []NodeExport  `json:"nodes"`
+	Metrics MetricsExport `json:"metrics"`
+	Tracing TracingExport `json:"tracing"`
+	Logging LoggingExport `json:"logging"`
+	Nodes   []NodeExport  `json:"nodes"`
+	// Problems: the nodes that did not respond.
 	Problems []NodeProblem `json:"problems"`
 }
 
-// MetricsExport is part of what GET /observability returns. Port: 0 if the metrics have no separate port.
+// MetricsExport is the settings of the unauthenticated metrics endpoint.
 type MetricsExport struct {
+	// Port: 0 if the endpoint is disabled.
 	Port       int      `json:"port"`
 	Path       string   `json:"path"`
 	Collectors []string `json:"collectors"`
 }
 
-// TracingExport is part of what GET /observability returns. Endpoint: empty if no traces are sent.
+// TracingExport is the settings of the trace export.
 type TracingExport struct {
+	// Endpoint: empty if the export is disabled.
 	Endpoint    string  `json:"endpoint"`
 	ServiceName string  `json:"service_name"`
 	SampleRate  float64 `json:"sample_rate"`
 	Secret      string  `json:"secret"`
 }
 
-// LoggingExport is part of what GET /observability returns. Endpoint: empty if no logs are sent.
+// LoggingExport is the settings of the log export.
 type LoggingExport struct {
+	// Endpoint: empty if the export is disabled.
 	Endpoint string `json:"endpoint"`
 	Index    string `json:"index"`
 	Level    string `json:"level"`
@@ -177,60 +180,61 @@ type LoggingExport struct {
 	TenantID string `json:"tenant_id"`
 }
 
-// NodeExport is an export of one node.
+// NodeExport is the status of one export (metrics, traces or logs) on one node.
 type NodeExport struct {
 	NodeID string `json:"node_id"`
-	// Name: such as metrics.
+	// Name: the name of the export, such as metrics.
 	Name  string `json:"name"`
 	State string `json:"state"`
-	// Message: the reason if it fails, otherwise details.
+	// Message: the error if the export is failing, and otherwise details about it.
 	Message string `json:"message"`
-	// Sent: how many items the other system has taken since the daemon started.
+	// Sent: the number of items that the backend has accepted since the daemon started.
 	Sent int `json:"sent"`
-	// Dropped: how many were lost.
+	// Dropped: the number of items that were lost.
 	Dropped int `json:"dropped"`
 }
 
-// Metrics is how every node serves its metrics, without a login. What is left out stays.
+// Metrics is a request to configure the unauthenticated metrics endpoint of every node. Omitted fields are left
+// unchanged.
 type Metrics struct {
-	// Port: 0 ends it.
+	// Port: the port to listen on. 0 disables the endpoint.
 	Port int    `json:"port,omitempty"`
 	Path string `json:"path,omitempty"`
-	// Collectors: the groups of metrics; an empty list means all.
+	// Collectors: the groups of metrics to serve. An empty list means all.
 	Collectors []string `json:"collectors,omitempty"`
 	Message    string   `json:"message,omitempty"`
 
 	rest string // of a newer server
 }
 
-// Tracing is the body of POST /observability/tracing/configure. Where every node sends traces of requests that change
-// something. What is left out stays.
+// Tracing is a request to configure where every node sends the traces of write requests. Omitted fields are left
+// unchanged.
 type Tracing struct {
 	// Endpoint: the URL of Jaeger (/api/traces) or of an OTLP receiver.
 	Endpoint    string `json:"endpoint,omitempty"`
 	ServiceName string `json:"service_name,omitempty"`
-	// SampleRate: the share of requests that are traced, if the client does not decide it by a traceparent header.
+	// SampleRate: the fraction of requests to trace, unless the client decides with a traceparent header.
 	SampleRate float64 `json:"sample_rate,omitempty"`
-	// Secret: the name of the secret with the login: user:password, a token, or a whole Authorization header.
+	// Secret: the name of the secret with the credentials: user:password, a token, or a complete Authorization header.
 	Secret  string `json:"secret,omitempty"`
 	Message string `json:"message,omitempty"`
 
 	rest string // of a newer server
 }
 
-// Logging is the body of POST /observability/logging/configure. Where every node sends the logs of its containers, and
-// its own. What is left out stays.
+// Logging is a request to configure where every node sends its container logs and daemon logs. Omitted fields are left
+// unchanged.
 type Logging struct {
 	// Endpoint: the URL of Elasticsearch, Loki (/loki/api/v1/push) or an OTLP receiver (/v1/logs), or
-	// syslog://HOST:PORT, also with syslog+tcp and syslog+tls.
+	// syslog://HOST:PORT. The schemes syslog+tcp and syslog+tls are also supported.
 	Endpoint string `json:"endpoint,omitempty"`
-	// Index: the index in Elasticsearch; in other targets the name of the source.
+	// Index: the Elasticsearch index. Other backends use it as the name of the log source.
 	Index string `json:"index,omitempty"`
-	// Level: the lowest level of the nodes' own lines.
+	// Level: the minimum level of the daemon's log lines to export.
 	Level string `json:"level,omitempty"`
-	// Secret: the name of the secret with the login: user:password, a token, or a whole Authorization header.
+	// Secret: the name of the secret with the credentials: user:password, a token, or a complete Authorization header.
 	Secret string `json:"secret,omitempty"`
-	// TenantID: the tenant in Loki, which is sent in the header X-Scope-OrgID.
+	// TenantID: the Loki tenant, which is sent in the X-Scope-OrgID header.
 	TenantID string `json:"tenant_id,omitempty"`
 	Message  string `json:"message,omitempty"`
 

@@ -2,20 +2,20 @@
 
 package types
 
-// Overlay is the network between the containers of all nodes.
+// Overlay is the overlay network, which connects the containers of all nodes.
 type Overlay struct {
 	Ranges []string `json:"ranges"`
 	// ServiceRange: the virtual addresses of services.
 	ServiceRange string `json:"service_range"`
 	// Encryption: wireguard or off.
 	Encryption string `json:"encryption"`
-	// SubnetsTotal: the number of nodes for which the IPv4 ranges suffice.
+	// SubnetsTotal: the number of node subnets that fit into the IPv4 ranges.
 	SubnetsTotal int           `json:"subnets_total"`
 	SubnetsUsed  int           `json:"subnets_used"`
 	Nodes        []OverlayNode `json:"nodes"`
 }
 
-// OverlayNode is the part of a node in the overlay network.
+// OverlayNode is a node's subnets and status in the overlay network.
 type OverlayNode struct {
 	NodeNetwork
 	NodeID string `json:"node_id"`

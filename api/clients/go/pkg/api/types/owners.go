@@ -2,31 +2,33 @@
 
 package types
 
-// Owned is an object that acts without a request.
+// Owned is an automation: an object that acts on a user's behalf without a request.
 type Owned struct {
 	Kind string `json:"kind"`
-	// Name: of the object; for image updates the app's, and for an export logging or tracing.
+	// Name: the object's name. For image updates it is the app's name, and for an export logging or tracing.
 	Name string `json:"name"`
-	// Namespace: null if it belongs to the whole cluster.
+	// Namespace: null if the object belongs to the whole cluster.
 	Namespace string `json:"namespace"`
-	// Owner: the user for whom it acts; null if that user was deleted, or if it is from a version without owners.
+	// Owner: the user on whose behalf it acts. Null if that user was deleted, or if the object predates ownership.
 	Owner string `json:"owner"`
 	// NodePower: whether it has node access.
 	NodePower bool `json:"node_power"`
-	// GrantedBy: the user who has given it that power; null if there is none.
+	// GrantedBy: the user who granted it node access, or null.
 	GrantedBy string `json:"granted_by"`
-	// Stopped: why it does not act, and the way out; null if it acts.
+	// Stopped: why it is stopped and how to fix that, or null if it is active.
 	Stopped string `json:"stopped"`
-	// StopsWithOwner: whether it stops when its owner is deleted. Otherwise it passes to whoever deletes the owner.
+	// StopsWithOwner: whether it stops when its owner is deleted. Otherwise, the user who deletes the owner becomes its
+	// new owner.
 	StopsWithOwner bool `json:"stops_with_owner"`
-	// ChosenBy: the users who have changed where it sends data or takes code from, by field; null for a deleted one. It
-	// also stops when one of them is deleted or lacks the permissions.
+	// ChosenBy: for each field that sets where it sends data or gets code from, the user who last changed that field,
+	// or null if the user was deleted. The automation also stops if one of these users is deleted or lacks the
+	// permissions.
 	ChosenBy *map[string]string `json:"chosen_by"`
-	// Responsible: the users of Owner, GrantedBy and ChosenBy together.
+	// Responsible: all the users in Owner, GrantedBy and ChosenBy.
 	Responsible *[]string `json:"responsible"`
 }
 
-// Owner is the object with its new owner. Warnings: if it has node access, who else can change what it runs.
+// Owner is an automation after a change of its owner or node access.
 type Owner struct {
 	Kind           string            `json:"kind"`
 	Name           string            `json:"name"`
@@ -39,5 +41,6 @@ type Owner struct {
 	ChosenBy       map[string]string `json:"chosen_by"`
 	Responsible    []string          `json:"responsible"`
 	Message        string            `json:"message"`
-	Warnings       []string          `json:"warnings"`
+	// Warnings: if the automation has node access, who else can influence what it runs.
+	Warnings []string `json:"warnings"`
 }

@@ -4,46 +4,48 @@ package types
 
 import "time"
 
-// Pipeline is a pipeline.
+// Pipeline is a CI/CD pipeline.
 type Pipeline struct {
 	ID        string `json:"id,omitempty"`
 	Name      string `json:"name"`
 	Namespace string `json:"namespace,omitempty"`
-	// RepositoryURL: of a git repository, such as https://github.com/user/repo or git@host:user/repo.
+	// RepositoryURL: the URL of a git repository, such as https://github.com/user/repo or git@host:user/repo.
 	RepositoryURL string     `json:"repository_url"`
 	Branch        string     `json:"branch,omitempty"`
 	CreatedAt     *time.Time `json:"created_at,omitempty"`
 	UpdatedAt     *time.Time `json:"updated_at,omitempty"`
-	// LastRunStatus: pending, running, success, failed or canceled; null before the first run, as are the other two.
+	// LastRunStatus: pending, running, success, failed or canceled. All three last_run_* fields are null before the
+	// first run.
 	LastRunStatus string `json:"last_run_status,omitempty"`
-	// LastRunMessage: why it failed.
+	// LastRunMessage: why the last run failed.
 	LastRunMessage string     `json:"last_run_message,omitempty"`
 	LastRunAt      *time.Time `json:"last_run_at,omitempty"`
-	// Owner: the user for whom it acts; null if there is none.
+	// Owner: the user on whose behalf the pipeline runs, or null.
 	Owner string `json:"owner,omitempty"`
 	// RepositorySecret: the name of a secret with an access token, user:password, or a private SSH key.
 	RepositorySecret string `json:"repository_secret,omitempty"`
-	// PollInterval: how often to look for a new commit or tag, such as 5m; by default never.
+	// PollInterval: how often to poll for a new commit or tag, such as 5m. By default, there is no polling.
 	PollInterval Quantity `json:"poll_interval,omitempty"`
-	// TriggerConfig: what begins a run; by default all pushes to the branch.
+	// TriggerConfig: the events that start a run. By default, every push to the branch does.
 	TriggerConfig *PipelineTriggers `json:"trigger_config,omitempty"`
 	BuildConfig   *PipelineBuild    `json:"build_config,omitempty"`
-	// DeploymentConfig: without it, nothing is deployed.
+	// DeploymentConfig: how to deploy the result. If omitted, nothing is deployed.
 	DeploymentConfig *PipelineDeployment `json:"deployment_config,omitempty"`
 	TestConfig       *PipelineTests      `json:"test_config,omitempty"`
-	// RunConfig: how long a run may take, and how many are kept.
+	// RunConfig: the timeout of a run, and the number of runs to retain.
 	RunConfig *PipelineRuns `json:"run_config,omitempty"`
-	// Steps: commands in containers, in this order. build_command and test_command are the short form of two.
+	// Steps: the commands to run in containers, in order. build_command and test_command are shorthand for a build step
+	// and a test step.
 	Steps []PipelineStep `json:"steps,omitempty"`
-	// CacheConfig: directories that stay between runs.
+	// CacheConfig: the directories to cache between runs.
 	CacheConfig *PipelineCache `json:"cache_config,omitempty"`
-	// WebhookURL: gets a POST request when a run begins and when it ends.
+	// WebhookURL: a URL that receives a POST request when a run starts and when it ends.
 	WebhookURL string `json:"webhook_url,omitempty"`
-	// WebhookSecret: the name of a secret that signs these requests, as GitHub signs webhooks.
+	// WebhookSecret: the name of the secret that signs those requests, in the same way as GitHub signs webhooks.
 	WebhookSecret string `json:"webhook_secret,omitempty"`
-	// StatusConfig: the git server shows the status of each commit that is built; by default it does not.
+	// StatusConfig: reports the status of each built commit to the git server. By default, no status is reported.
 	StatusConfig *CommitStatus `json:"status_config,omitempty"`
-	// StackConfig: with it, the pipeline deploys the stack of its name from files in the repository.
+	// StackConfig: if set, the pipeline deploys the stack with the same name from files in the repository.
 	StackConfig *PipelineStack `json:"stack_config,omitempty"`
 	Message     string         `json:"message,omitempty"`
 	Warnings    []string       `json:"warnings,omitempty"`
@@ -51,14 +53,14 @@ type Pipeline struct {
 	rest string // of a newer server
 }
 
-// PipelineTriggers is part of what POST /cicd/pipelines takes. What begins a run. The last pattern that matches
-// decides; with ! before it, it excludes.
+// PipelineTriggers is the events that start a pipeline run. The last matching pattern wins. A pattern that starts with
+// ! excludes its matches.
 type PipelineTriggers struct {
-	// Paths: patterns of files, such as src/** or !**/*.md. Pushes that change no such file are ignored.
+	// Paths: file patterns, such as src/** or !**/*.md. Pushes that change no matching file are ignored.
 	Paths []string `json:"paths,omitempty"`
-	// Tags: patterns of tags, such as v*. The pipeline then builds new tags, and ignores pushes to its branch.
+	// Tags: tag patterns, such as v*. If set, the pipeline builds new tags and ignores pushes to its branch.
 	Tags []string `json:"tags,omitempty"`
-	// Schedule: five fields of cron, or @hourly, @daily, @weekly, @monthly, @yearly. By default, there is none.
+	// Schedule: a five-field cron expression, or @hourly, @daily, @weekly, @monthly or @yearly; none by default.
 	Schedule string `json:"schedule,omitempty"`
 	// TimeZone: the IANA name of the schedule's time zone.
 	TimeZone string `json:"time_zone,omitempty"`
@@ -66,35 +68,35 @@ type PipelineTriggers struct {
 	rest string // of a newer server
 }
 
-// PipelineBuild is how to build the repository.
+// PipelineBuild is the build settings of a pipeline.
 type PipelineBuild struct {
-	// BuildCommand: for the shell of DockerImage, in the repository's directory.
+	// BuildCommand: a shell command that runs in DockerImage, in the repository's directory.
 	BuildCommand string `json:"build_command,omitempty"`
-	// DockerImage: the image in which commands run, unless their step has one.
+	// DockerImage: the image in which commands run, unless their step has its own image.
 	DockerImage string `json:"docker_image,omitempty"`
-	// BuildArgs: environment variables of all commands, and the arguments of the Dockerfile.
+	// BuildArgs: environment variables for all commands, also passed to the Dockerfile as build arguments.
 	BuildArgs map[string]string `json:"build_args,omitempty"`
 	// Dockerfile: the path of the Dockerfile in the repository.
 	Dockerfile string `json:"dockerfile,omitempty"`
-	// Submodules: whether to get the submodules; otherwise their directories are empty.
+	// Submodules: whether to fetch submodules; otherwise their directories are empty.
 	Submodules *bool `json:"submodules,omitempty"`
-	// Lfs: whether to get the files in Git LFS; otherwise they contain their pointers.
+	// Lfs: whether to fetch Git LFS files; otherwise they contain only pointers.
 	Lfs *bool `json:"lfs,omitempty"`
-	// HostKey: the public keys of the SSH server, one in each line; by default the first one that it shows.
+	// HostKey: the SSH server's public keys, one per line. By default, the key seen at the first connection is trusted.
 	HostKey string `json:"host_key,omitempty"`
 
 	rest string // of a newer server
 }
 
-// PipelineDeployment is how to deploy the image. An existing app keeps all other settings.
+// PipelineDeployment is how a pipeline deploys the built image. An existing app keeps all its other settings.
 type PipelineDeployment struct {
-	// Strategy: by default that of the app.
+	// Strategy: the update strategy; by default the app's own.
 	Strategy *Strategy `json:"strategy,omitempty"`
 	// Environment: the value of the app's label environment.
 	Environment string `json:"environment,omitempty"`
-	// Replicas: by default as many as the app has, or 1 for a new one.
+	// Replicas: by default the app's current number of replicas, or 1 for a new app.
 	Replicas *int `json:"replicas,omitempty"`
-	// App: the app's name; by default that of the pipeline.
+	// App: the app's name; by default the pipeline's name.
 	App string `json:"app,omitempty"`
 
 	rest string // of a newer server
@@ -105,15 +107,15 @@ type PipelineTests struct {
 	TestCommand string `json:"test_command,omitempty"`
 	// ReportsPath: a JUnit report, or a directory with reports.
 	ReportsPath string `json:"reports_path,omitempty"`
-	// TimeoutSeconds: for TestCommand; by default 30 minutes.
+	// TimeoutSeconds: the time limit for TestCommand; by default 30 minutes.
 	TimeoutSeconds *int `json:"timeout_seconds,omitempty"`
 
 	rest string // of a newer server
 }
 
-// PipelineRuns is the limits of runs.
+// PipelineRuns is the time and history limits for a pipeline's runs.
 type PipelineRuns struct {
-	// Timeout: for all steps until the deployment, which has its own.
+	// Timeout: the limit for all steps before the deployment, which has its own timeout.
 	Timeout Quantity `json:"timeout,omitempty"`
 	// History: how many runs are kept, with their logs.
 	History *int `json:"history,omitempty"`
@@ -121,29 +123,29 @@ type PipelineRuns struct {
 	rest string // of a newer server
 }
 
-// PipelineStep is a command in the directory of the repository, which all steps share.
+// PipelineStep is a pipeline step: a command that runs in the repository checkout, which all steps share.
 type PipelineStep struct {
-	// Name: for the log and the list of steps.
+	// Name: shown in the log and the list of steps.
 	Name string `json:"name"`
-	// Image: by default docker_image of build_config.
+	// Image: the image to run in; by default docker_image of build_config.
 	Image string `json:"image,omitempty"`
-	// Command: for the shell of the image.
+	// Command: the command, run by the image's shell.
 	Command string `json:"command"`
-	// Env: variables of this step, besides build_args.
+	// Env: environment variables for this step, in addition to build_args.
 	Env map[string]string `json:"env,omitempty"`
-	// Secrets: files and variables with the values of secrets.
+	// Secrets: secrets to provide as files or variables.
 	Secrets []StepSecret `json:"secrets,omitempty"`
-	// Timeout: after it, the step fails.
+	// Timeout: the time after which the step fails.
 	Timeout Quantity `json:"timeout,omitempty"`
-	// ReportsPath: a JUnit report, or a directory with reports. Failed cases fail the step.
+	// ReportsPath: a JUnit report, or a directory with reports. Failed test cases fail the step.
 	ReportsPath string `json:"reports_path,omitempty"`
 
 	rest string // of a newer server
 }
 
-// StepSecret is a secret for the command of a step: a file, or with Env a variable. Logs show it as ***.
+// StepSecret is a secret provided to a step as a file or, with Env, as a variable. Logs mask it as ***.
 type StepSecret struct {
-	// Name: of the secret, in the namespace of the pipeline. The newest version is used.
+	// Name: the secret's name in the pipeline's namespace. The newest version is used.
 	Name string `json:"name"`
 	// Env: the variable that gets the value.
 	Env string `json:"env,omitempty"`
@@ -153,49 +155,49 @@ type StepSecret struct {
 	rest string // of a newer server
 }
 
-// PipelineCache is part of what POST /cicd/pipelines takes. Downloads of package managers, which the next run finds if
-// it has the same node. Nodes keep them apart.
+// PipelineCache is part of what POST /cicd/pipelines takes. Directories that persist between pipeline runs, such as the
+// downloads of package managers. Each node has its own cache, so a run finds the files only if it runs on the same
+// node.
 type PipelineCache struct {
 	// Paths: directories in the containers of all steps, such as /root/.npm.
 	Paths []string `json:"paths,omitempty"`
-	// Size: all of them are emptied after a run that leaves more in them.
+	// Size: the total size limit. If a run exceeds it, all the directories are emptied afterwards.
 	Size Quantity `json:"size,omitempty"`
 
 	rest string // of a newer server
 }
 
-// CommitStatus is part of what POST /cicd/pipelines takes. Where the results of runs are shown.
+// CommitStatus is the git server API to which the results of pipeline runs are posted as commit statuses.
 type CommitStatus struct {
 	// Type: the software of the git server.
 	Type string `json:"type"`
 	// Secret: the name of a secret with an access token that may set statuses; by default repository_secret.
 	Secret string `json:"secret,omitempty"`
-	// APIURL: of the server's API, if it does not follow from the URL of the repository.
+	// APIURL: the URL of the server's API, if it cannot be derived from the repository URL.
 	APIURL string `json:"api_url,omitempty"`
 
 	rest string // of a newer server
 }
 
-// PipelineStack is part of what POST /cicd/pipelines takes. Which files of the repository describe the stack, and the
-// variables that they get.
+// PipelineStack is the files in the repository that define a stack, and the variables to substitute in them.
 type PipelineStack struct {
-	// Path: the folder in the repository; by default its root. Pushes that change nothing in it are ignored, unless
-	// trigger_config has paths or tags.
+	// Path: the stack's folder in the repository; by default the root. Pushes that change nothing in the folder are
+	// ignored, unless trigger_config has paths or tags.
 	Path string `json:"path,omitempty"`
-	// Files: compose files, manifests or a chart's files of values, relative to Path; by default the usual ones.
+	// Files: compose files, manifests or a chart's values files, relative to Path; by default the standard file names.
 	Files []string `json:"files,omitempty"`
-	// Profiles: of a compose project.
+	// Profiles: the Compose profiles to enable.
 	Profiles []string `json:"profiles,omitempty"`
-	// Format: auto detects it, and keeps it once a deploy has worked. dockerfile builds the folder with its own or a
-	// generated Dockerfile.
+	// Format: auto detects the format, and keeps it once a deploy has succeeded. dockerfile builds the folder with its
+	// own or a generated Dockerfile.
 	Format string `json:"format,omitempty"`
-	// Variables: for the files. They win over those of VariablesSecret.
+	// Variables: variables for the files. They override the variables in VariablesSecret.
 	Variables map[string]string `json:"variables,omitempty"`
-	// VariablesSecret: the name of a secret with variables in the form of a .env file.
+	// VariablesSecret: the name of a secret that contains variables in .env format.
 	VariablesSecret string `json:"variables_secret,omitempty"`
-	// SecretVariables: variables with the values of secrets, each with the name of its secret.
+	// SecretVariables: maps variable names to the secrets that provide their values.
 	SecretVariables map[string]string `json:"secret_variables,omitempty"`
-	// Previews: with them, each pull request gets a copy of the stack.
+	// Previews: if set, each pull request gets a copy of the stack.
 	Previews *PreviewSettings `json:"previews,omitempty"`
 	// PollUntilWebhook: whether to poll every minute while the stack has no webhook and no poll_interval.
 	PollUntilWebhook bool `json:"poll_until_webhook,omitempty"`
@@ -203,50 +205,54 @@ type PipelineStack struct {
 	rest string // of a newer server
 }
 
-// PreviewSettings is how the pull requests of a stack's repository get previews.
+// PreviewSettings is the settings for a stack's pull request previews.
 type PreviewSettings struct {
-	// Domain: previews have names one level below it, such as shop-pr-7.preview.example.com.
+	// Domain: the parent domain of the previews, which get names such as shop-pr-7.preview.example.com.
 	Domain string `json:"domain"`
-	// App: the app that gets this name; by default the first one with a domain, or else with a published port.
+	// App: the app that is served at the preview's name; by default the first app with a domain, or else with a
+	// published port.
 	App string `json:"app,omitempty"`
-	// Limit: how many previews may exist at a time. Further ones wait.
+	// Limit: how many previews may exist at a time. Additional previews wait.
 	Limit *int `json:"limit,omitempty"`
-	// Lifetime: how long a preview stays after its latest commit.
+	// Lifetime: how long a preview is kept after its latest commit.
 	Lifetime Quantity `json:"lifetime,omitempty"`
-	// Quotas: of each preview; by default 2 CPUs, 4 GiB of memory, 20 GiB of volumes and images, and 20 containers.
+	// Quotas: the quotas of each preview; by default 2 CPUs, 4 GiB of memory, 20 GiB of volumes and images, and 20
+	// containers.
 	Quotas *Quotas `json:"quotas,omitempty"`
-	// Forks: whether requests from forks get previews. Whoever can open one then runs containers in the cluster.
+	// Forks: whether pull requests from forks get previews. Anyone who can open a pull request can then run containers
+	// in the cluster.
 	Forks bool `json:"forks,omitempty"`
-	// Isolated: whether a preview's containers reach only each other. This needs the network between containers.
+	// Isolated: whether a preview's containers can reach only each other. This requires the overlay network.
 	Isolated *bool `json:"isolated,omitempty"`
-	// Files: in place of those of the stack.
+	// Files: overrides the stack's files.
 	Files []string `json:"files,omitempty"`
-	// Profiles: in place of those of the stack.
+	// Profiles: overrides the stack's profiles.
 	Profiles []string `json:"profiles,omitempty"`
-	// Variables: for the files. Previews get none of the stack's own.
+	// Variables: variables for the files. Previews do not inherit the stack's variables.
 	Variables map[string]string `json:"variables,omitempty"`
-	// VariablesSecret: the name of a secret with more variables, in the form of a .env file. Forks do not get it.
+	// VariablesSecret: the name of a secret with additional variables in .env format. Previews of forks do not get it.
 	VariablesSecret string `json:"variables_secret,omitempty"`
 
 	rest string // of a newer server
 }
 
-// Quotas is the most that a tenant may use; without a number there is no limit.
+// Quotas is a tenant's resource quotas. An omitted quota means no limit.
 type Quotas struct {
-	// CPULimit: in cores. Of a replica, the greater of its request and its limit counts; of memory likewise.
+	// CPULimit: in cores. Each replica counts with the greater of its request and its limit; the same applies to
+	// memory.
 	CPULimit    *float64 `json:"cpu_limit,omitempty"`
 	MemoryLimit Quantity `json:"memory_limit,omitempty"`
-	// StorageLimit: the sizes of local volumes, once for each copy, and of the newest image of each name that the
-	// cluster holds.
+	// StorageLimit: the total size of local volumes, counted once per copy, plus the newest version of each image that
+	// the cluster stores.
 	StorageLimit Quantity `json:"storage_limit,omitempty"`
-	// MaxContainers: replicas of apps and of jobs that can run.
+	// MaxContainers: the number of app and job replicas that can run.
 	MaxContainers *int `json:"max_containers,omitempty"`
 	MaxServices   *int `json:"max_services,omitempty"`
 
 	rest string // of a newer server
 }
 
-// PipelineDetail is a pipeline with its settings.
+// PipelineDetail is a CI/CD pipeline with its settings.
 type PipelineDetail struct {
 	ID             string        `json:"id"`
 	Name           string        `json:"name"`
@@ -263,54 +269,54 @@ type PipelineDetail struct {
 	// DeploymentConfig: null if nothing is deployed.
 	DeploymentConfig *PipelineDeployment `json:"deployment_config"`
 	TestConfig       PipelineTests       `json:"test_config"`
-	// WebhookURL: gets a POST request when a run begins and when it ends; empty if there is none.
+	// WebhookURL: a URL that receives a POST request when a run starts and when it ends. Empty if there is none.
 	WebhookURL string `json:"webhook_url"`
-	// WebhookSecret: the name of the secret that signs these requests.
+	// WebhookSecret: the name of the secret that signs those requests.
 	WebhookSecret string `json:"webhook_secret"`
-	// StatusConfig: how the git server shows the status of commits; null if it does not.
+	// StatusConfig: how commit statuses are reported to the git server, or null if they are not.
 	StatusConfig *CommitStatus `json:"status_config"`
-	// RepositorySecret: the name of the secret with the login for the repository.
+	// RepositorySecret: the name of the secret with the repository's credentials.
 	RepositorySecret string `json:"repository_secret"`
-	// PollInterval: how often the cluster polls for a new commit or tag; null for never.
+	// PollInterval: how often the cluster polls for a new commit or tag, or null if it does not.
 	PollInterval Quantity `json:"poll_interval"`
-	// TriggerConfig: what triggers a run.
+	// TriggerConfig: the events that start a run.
 	TriggerConfig PipelineTriggers `json:"trigger_config"`
-	// Steps: commands in containers; empty if build_command and test_command say them.
+	// Steps: the commands to run in containers. Empty if build_command and test_command are used instead.
 	Steps []PipelineStep `json:"steps"`
-	// CacheConfig: directories that stay between runs.
+	// CacheConfig: the directories to cache between runs.
 	CacheConfig PipelineCache `json:"cache_config"`
-	// RunConfig: how long a run may take, and how many are kept.
+	// RunConfig: the timeout of a run, and the number of runs to retain.
 	RunConfig PipelineRuns `json:"run_config"`
-	// StackConfig: the files of the stack that it deploys; null for the pipeline of an app.
+	// StackConfig: the files of the stack that it deploys. Null for an app's pipeline.
 	StackConfig *PipelineStack `json:"stack_config"`
-	// HostKeyFingerprints: of the keys that the SSH server may have; empty before the first connection.
+	// HostKeyFingerprints: the fingerprints of the accepted SSH host keys. Empty before the first connection.
 	HostKeyFingerprints []string `json:"host_key_fingerprints"`
 }
 
-// Trigger is the id of a new run.
+// Trigger is the response to triggering a pipeline, with the ID of the new run.
 type Trigger struct {
 	PipelineID string `json:"pipeline_id"`
 	RunID      string `json:"run_id"`
 	Message    string `json:"message"`
 }
 
-// Webhook is the webhook of a pipeline.
+// Webhook is the push webhook of a pipeline.
 type Webhook struct {
-	// Path: of its URL at any node.
+	// Path: the path of the webhook's URL. Any node serves it.
 	Path string `json:"path"`
-	// Secret: for the settings of the git server. It is not shown again.
+	// Secret: the secret to enter in the git server's webhook settings. It is not shown again.
 	Secret string `json:"secret"`
 	// SigningToken: the same secret, in the format of a GitLab signing token.
 	SigningToken string `json:"signing_token"`
 	Message      string `json:"message"`
 }
 
-// PipelineRun is a run of a pipeline.
+// PipelineRun is a run of a CI/CD pipeline.
 type PipelineRun struct {
 	ID         string `json:"id"`
 	PipelineID string `json:"pipeline_id"`
 	Namespace  string `json:"namespace"`
-	// Number: counts the runs of the pipeline.
+	// Number: the run's sequence number within its pipeline.
 	Number int `json:"number"`
 	// Reason: why it started: manual, push, schedule, rerun or rollback.
 	Reason string `json:"reason"`
@@ -320,26 +326,26 @@ type PipelineRun struct {
 	CommitMessage string `json:"commit_message"`
 	// Author: null until the repository has been read.
 	Author string `json:"author"`
-	// Tag: the tag that it builds; null for the commit of a branch.
+	// Tag: the git tag that it builds, or null if it builds a commit on a branch.
 	Tag string `json:"tag"`
 	// Status: pending, running, success, failed or canceled.
 	Status string `json:"status"`
-	// Step: clone, the name of a step with a command, such as build or test, image or deploy.
+	// Step: the current step: clone, image, deploy, or the name of a command step such as build or test.
 	Step string `json:"step"`
-	// Message: why the run failed, or what it waits for.
+	// Message: why the run failed, or what it is waiting for.
 	Message string `json:"message"`
-	// Steps: those that the run has reached.
+	// Steps: the steps that the run has reached.
 	Steps           []RunStep `json:"steps"`
 	StartTime       string    `json:"start_time"`
 	EndTime         string    `json:"end_time"`
 	DurationSeconds *int      `json:"duration_seconds"`
-	// Tests: the results in the test reports; null if there are none.
+	// Tests: the results from the test reports, or null if there are none.
 	Tests *CaseCounts `json:"tests"`
-	// Image: the deployed image; empty before.
+	// Image: the deployed image. Empty until it is deployed.
 	Image string `json:"image"`
 	// DeploymentID: null if the run created the app.
 	DeploymentID string `json:"deployment_id"`
-	// NodeID: the node that executes the run, and has its log; null while the run waits.
+	// NodeID: the node that executes the run and stores its log. Null while the run is pending.
 	NodeID string `json:"node_id"`
 }
 
@@ -350,7 +356,8 @@ type RunStep struct {
 	DurationSeconds *float64 `json:"duration_seconds"`
 }
 
-// CaseCounts is the results in JUnit reports. Failures names some of the failed cases, with their messages.
+// CaseCounts is part of what GET /cicd/pipelines/{id}/runs returns. Test counts from JUnit reports. Failures lists some
+// of the failed test cases with their messages.
 type CaseCounts struct {
 	Passed   int      `json:"passed"`
 	Failed   int      `json:"failed"`
@@ -358,15 +365,15 @@ type CaseCounts struct {
 	Failures []string `json:"failures"`
 }
 
-// PipelineLog is returned by GET /cicd/pipelines/{id}/runs/{run_id}/log. Lines of the log of a run, each as step: text.
+// PipelineLog is a chunk of a pipeline run's log. Each line has the form step: text.
 type PipelineLog struct {
 	Lines []string `json:"lines"`
-	// NextOffset: the value of offset for the lines that follow.
+	// NextOffset: the offset to pass to get the next chunk.
 	NextOffset int `json:"next_offset"`
-	// Ended: whether the run has ended, so that a response without lines is the last one.
+	// Ended: whether the run has ended. If so, a response without lines marks the end of the log.
 	Ended bool `json:"ended"`
-	// Message: why the run failed, or what it waits for.
+	// Message: why the run failed, or what it is waiting for.
 	Message string `json:"message"`
-	// Attempt: counts the nodes that the run was assigned to. Each starts a new log.
+	// Attempt: how many times the run has been assigned to a node. Each attempt starts a new log.
 	Attempt int `json:"attempt"`
 }

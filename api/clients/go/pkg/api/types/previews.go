@@ -4,26 +4,26 @@ package types
 
 import "time"
 
-// Preview is the preview of a pull request.
+// Preview is the preview environment of a pull request.
 type Preview struct {
-	// Number: of the request.
+	// Number: the pull request's number.
 	Number int `json:"number"`
-	// Name: of the preview's stack, namespace, pipeline and tenant.
+	// Name: the name of the preview's stack, namespace, pipeline and tenant.
 	Name   string `json:"name"`
 	Title  string `json:"title"`
 	Branch string `json:"branch"`
-	// CommitHash: the request's latest commit.
+	// CommitHash: the pull request's latest commit.
 	CommitHash string `json:"commit_hash"`
-	// Fork: whether the request comes from a fork.
+	// Fork: whether the pull request comes from a fork.
 	Fork bool `json:"fork"`
 	// Status: waiting, deploying, deployed, failed, canceled, ending or ended.
 	Status string `json:"status"`
-	// Message: what it waits for, or why it has failed or ended.
+	// Message: what the preview is waiting for, or why it failed or ended.
 	Message string `json:"message"`
-	// Urls: of its apps, with that of the main one first.
+	// Urls: the URLs of its apps, with the main app's first.
 	Urls []string `json:"urls"`
-	// RunID: of its latest run.
+	// RunID: the ID of its latest pipeline run.
 	RunID string `json:"run_id"`
-	// ExpiresAt: when it ends unless the request gets a new commit.
+	// ExpiresAt: when the preview ends, unless the pull request gets a new commit.
 	ExpiresAt *time.Time `json:"expires_at"`
 }

@@ -7,7 +7,7 @@ type PriorityClass struct {
 	Name        string `json:"name"`
 	Value       int    `json:"value"`
 	Description string `json:"description,omitempty"`
-	// BuiltIn: whether it always exists.
+	// BuiltIn: whether the class is predefined and cannot be deleted.
 	BuiltIn bool `json:"built_in,omitempty"`
 
 	rest string // of a newer server

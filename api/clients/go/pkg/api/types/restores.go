@@ -7,11 +7,11 @@ import "time"
 // RestoreDetail is a restore of a stack.
 type RestoreDetail struct {
 	Stack string `json:"stack"`
-	// Number: counts the restores of the stack, from 1.
+	// Number: the restore's sequence number within the stack, starting at 1.
 	Number int    `json:"number"`
 	Kind   string `json:"kind"`
 	Status string `json:"status"`
-	// Message: what it waits for, or its result and what to do next.
+	// Message: what the restore is waiting for, or its result and what to do next.
 	Message string `json:"message"`
 	IsFinal bool   `json:"is_final"`
 	// Applied: whether it has replaced the stack's data, specs and secrets. It replaces all of them or none.
@@ -19,31 +19,32 @@ type RestoreDetail struct {
 	// Author: null if the cluster started it.
 	Author      string `json:"author"`
 	SourceStack string `json:"source_stack"`
-	// Point: the ID of the recovery point; null for local data.
+	// Point: the ID of the recovery point, or null if local data is restored.
 	Point string `json:"point"`
 	// DataAt: the time of the recovery point or snapshot.
 	DataAt     time.Time  `json:"data_at"`
 	CreatedAt  time.Time  `json:"created_at"`
 	FinishedAt *time.Time `json:"finished_at"`
-	// UndoUntil: when the replaced data expires; null if the restore cannot be undone.
+	// UndoUntil: when the replaced data expires, or null if the restore cannot be undone.
 	UndoUntil string            `json:"undo_until"`
 	Volumes   []RestoreVolume   `json:"volumes"`
 	Warnings  []string          `json:"warnings"`
 	HostPaths []RestoreHostPath `json:"host_paths"`
-	// OnlyHostPaths: whether it leaves the volumes, specs and secrets as they are.
+	// OnlyHostPaths: whether it restores only host paths, and leaves the volumes, specs and secrets unchanged.
 	OnlyHostPaths bool `json:"only_host_paths"`
 }
 
 // RestoreVolume is a volume whose data a restore replaces.
 type RestoreVolume struct {
 	Name string `json:"name"`
-	// Source: the files or the dump in a recovery point, a local snapshot, the copy kept for an undo, or no data.
+	// Source: where the data comes from: the files or the dump in a recovery point, a local snapshot, the copy retained
+	// for an undo, or nowhere.
 	Source       string `json:"source"`
 	Node         string `json:"node"`
 	SizeBytes    int    `json:"size_bytes"`
 	FetchedBytes int    `json:"fetched_bytes"`
 	Done         bool   `json:"done"`
-	// LatestCommits: whether a managed database also gets the commits that were archived after the recovery point.
+	// LatestCommits: whether a managed database also replays the commits that were archived after the recovery point.
 	LatestCommits bool `json:"latest_commits"`
 	// DataAt: the time of the restored data, including those commits once they are replayed.
 	DataAt time.Time `json:"data_at"`
@@ -57,33 +58,35 @@ type RestoreHostPath struct {
 	Done      bool   `json:"done"`
 }
 
-// StackRestore is the body of POST /stacks/{stack_name}/restores. What to restore. The body may be left out.
+// StackRestore is the optional request body for restoring a stack.
 type StackRestore struct {
-	// Point: the ID of a recovery point, or a time for the newest one at or before it. By default the newest one, and a
-	// managed database whose data is lost also gets all commits that were archived since.
+	// Point: the ID of a recovery point, or a time, which selects the newest point at or before it. By default, the
+	// newest point is used, and a managed database that has lost its data also replays all commits archived since that
+	// point.
 	Point string `json:"point,omitempty"`
-	// Repository: by default that of the backup policy. Only for admins.
+	// Repository: the repository to read. Defaults to the backup policy's repository. Only admins may set it.
 	Repository *RestoreRepository `json:"repository,omitempty"`
 	// DryRun: whether to only check the restore, and report what it would change.
 	DryRun bool `json:"dry_run,omitempty"`
-	// SkipMigrations: whether to start the services without running their migrations. A recovery point of version 0.6.0
-	// may hold a migration that was rolled back.
+	// SkipMigrations: whether to start the services without running their migrations. A recovery point created by
+	// version 0.6.0 may contain a migration that was rolled back.
 	SkipMigrations bool `json:"skip_migrations,omitempty"`
 	// Salvage: whether to restore a damaged point, with zeros in place of the lost data. The warnings name the files.
 	Salvage bool `json:"salvage,omitempty"`
-	// HostPaths: the host paths to restore too, as /PATH or NODE:/PATH. Needs permission nodes:update.
+	// HostPaths: additional host paths to restore, as /PATH or NODE:/PATH. Needs permission nodes:update.
 	HostPaths *[]string `json:"host_paths,omitempty"`
-	// OnlyHostPaths: whether to leave the volumes, specs and secrets as they are. By default, it then uses the newest
-	// point that has these paths.
+	// OnlyHostPaths: whether to restore only the host paths, and leave the volumes, specs and secrets unchanged. Point
+	// then defaults to the newest point that contains these paths.
 	OnlyHostPaths bool `json:"only_host_paths,omitempty"`
-	// Images: other images than those of the point, by service, or by SERVICE/CONTAINER for a side container.
+	// Images: overrides for the images saved in the point, keyed by service, or by SERVICE/CONTAINER for a sidecar
+	// container.
 	Images *map[string]string `json:"images,omitempty"`
 	// Pull: whether to use the current image of a tag if neither the point nor the registry has the saved digest.
 	Pull bool `json:"pull,omitempty"`
 }
 
-// RestoreRepository is a backup repository, such as another cluster's. It is only read, and its keys are dropped after
-// the restore.
+// RestoreRepository is a backup repository to restore from, such as another cluster's. The repository is only read, and
+// the cluster discards its keys after the restore.
 type RestoreRepository struct {
 	Target     BackupTarget `json:"target"`
 	Passphrase string       `json:"passphrase"`
@@ -91,7 +94,7 @@ type RestoreRepository struct {
 
 // BackupTarget is part of what POST /stacks/{stack_name}/restores takes.
 //   - directory: An existing directory on the volume's node, such as a mounted disk.
-//   - s3: An S3 target.
+//   - s3: An S3 bucket as a backup target.
 type BackupTarget struct {
 	Type            string `json:"type"`
 	Path            string `json:"path,omitempty"`
@@ -101,7 +104,8 @@ type BackupTarget struct {
 	Region          string `json:"region,omitempty"`
 	AccessKeyID     string `json:"access_key_id,omitempty"`
 	AddressingStyle string `json:"addressing_style,omitempty"`
-	// SecretAccessKey: never returned. A change without it keeps the stored key if the access key id is the same.
+	// SecretAccessKey: never returned. If an update omits it, the stored key is kept, provided that the access key ID
+	// is unchanged.
 	SecretAccessKey string `json:"secret_access_key,omitempty"`
 
 	rest string // of a newer server
@@ -127,7 +131,8 @@ type RestoreStarted struct {
 	Warnings      []string          `json:"warnings"`
 	HostPaths     []RestoreHostPath `json:"host_paths"`
 	OnlyHostPaths bool              `json:"only_host_paths"`
-	// Action: an undo may instead cancel a restore, or release a stack that a failed restore keeps stopped.
+	// Action: normally restore. An undo may instead cancel a restore in progress, or release a stack that a failed
+	// restore keeps stopped.
 	Action string `json:"action"`
 	// Changes: the objects that the restore creates, updates or deletes.
 	Changes []DeployedObject `json:"changes"`

@@ -9,15 +9,15 @@ type Role struct {
 	Name        string `json:"name"`
 	Description string `json:"description"`
 	BuiltIn     bool   `json:"built_in,omitempty"`
-	// Permissions: empty for built-in roles, whose permissions follow from their level.
+	// Permissions: empty for built-in roles, whose permissions are implied by their access level.
 	Permissions []Permission `json:"permissions"`
 	CreatedAt   *time.Time   `json:"created_at,omitempty"`
 
 	rest string // of a newer server
 }
 
-// Permission is part of what GET /roles returns. Allows Verb on Resource within Scope, which is *, namespace/<name> or
-// tenant/<id>.
+// Permission is part of what GET /roles returns. Permission to perform Verb on Resource within Scope: *,
+// namespace/<name> or tenant/<id>.
 type Permission struct {
 	Verb     string `json:"verb"`
 	Resource string `json:"resource"`

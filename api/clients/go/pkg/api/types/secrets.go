@@ -11,22 +11,22 @@ type Secret struct {
 	Namespace   string            `json:"namespace,omitempty"`
 	Description string            `json:"description,omitempty"`
 	Labels      map[string]string `json:"labels,omitempty"`
-	// Type: registry for the login to an image registry, whose password or token is Value.
+	// Type: registry for image registry credentials. Value is then the password or token.
 	Type string `json:"type,omitempty"`
-	// Host: the registry, such as ghcr.io, or a part of it, such as ghcr.io/team.
+	// Host: the registry, such as ghcr.io, optionally with a path prefix, such as ghcr.io/team.
 	Host string `json:"host,omitempty"`
-	// Username: the user of the registry.
+	// Username: the username at the registry.
 	Username string `json:"username,omitempty"`
 	// Version: the newest version.
 	Version   *int       `json:"version,omitempty"`
 	CreatedAt *time.Time `json:"created_at,omitempty"`
 	CreatedBy string     `json:"created_by,omitempty"`
-	// UpdatedAt: when the description or the value was changed last.
+	// UpdatedAt: when the description or the value last changed.
 	UpdatedAt *time.Time `json:"updated_at,omitempty"`
 	UpdatedBy string     `json:"updated_by,omitempty"`
-	// LastAccessed: when a container that uses the secret was started last.
+	// LastAccessed: when a container that uses the secret was last started.
 	LastAccessed string `json:"last_accessed,omitempty"`
-	// Value: up to 500 KiB.
+	// Value: the secret's value, up to 500 KiB.
 	Value string `json:"value"`
 	// Encoding: base64 for values that are not text.
 	Encoding string `json:"encoding,omitempty"`
@@ -34,14 +34,14 @@ type Secret struct {
 	rest string // of a newer server
 }
 
-// DeployKey is a new deploy key. PublicKey is for the settings of the repository.
+// DeployKey is a new SSH deploy key. Add PublicKey to the deploy keys of the git repository.
 type DeployKey struct {
 	Name      string `json:"name"`
 	PublicKey string `json:"public_key"`
 	Message   string `json:"message"`
 }
 
-// SecretDetail is a secret and its users.
+// SecretDetail is a secret with its versions and the objects that use it.
 type SecretDetail struct {
 	ID           string            `json:"id"`
 	Name         string            `json:"name"`
@@ -63,7 +63,7 @@ type SecretDetail struct {
 	UsedBy []string `json:"used_by"`
 }
 
-// SecretChange is a change of a secret. Fields that are left out stay as they are.
+// SecretChange is the request to update a secret. Omitted fields are unchanged.
 type SecretChange struct {
 	// Value: the value of the next version.
 	Value string `json:"value,omitempty"`
@@ -73,11 +73,12 @@ type SecretChange struct {
 	Labels      map[string]string `json:"labels,omitempty"`
 	Host        string            `json:"host,omitempty"`
 	Username    string            `json:"username,omitempty"`
-	// Approve: a stored version that deploys with power over nodes may reuse, whoever wrote it. Only for admins.
+	// Approve: the number of a stored version to approve, so that deploys with node-level privileges may reuse it
+	// regardless of who wrote it. Only admins may set it.
 	Approve *int `json:"approve,omitempty"`
 }
 
-// NewestVersion is the result of a change of a secret or a config file. Version: its newest version.
+// NewestVersion is the response to updating a secret or a config file. Version is its newest version.
 type NewestVersion struct {
 	Name    string `json:"name"`
 	Version int    `json:"version"`

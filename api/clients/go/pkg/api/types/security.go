@@ -9,26 +9,26 @@ type Scan struct {
 	Image           string          `json:"image"`
 	ScanTime        string          `json:"scan_time"`
 	Vulnerabilities []Vulnerability `json:"vulnerabilities"`
-	// Compliant: whether no security policy objects to the image; Objections has the reasons.
+	// Compliant: whether the image passes all security policies. Objections lists any violations.
 	Compliant  bool       `json:"compliant"`
 	ScanStatus string     `json:"scan_status"`
 	Objections []string   `json:"objections"`
 	Severities Severities `json:"severities"`
-	// ImageDigest: null if the image is not from a registry.
+	// ImageDigest: the image's digest; null if the image is not from a registry.
 	ImageDigest string `json:"image_digest"`
 	// NodeID: the node that scanned the image.
 	NodeID string `json:"node_id"`
-	// DatabaseUpdatedAt: when the vulnerability database was made.
+	// DatabaseUpdatedAt: when the vulnerability database was built.
 	DatabaseUpdatedAt time.Time `json:"database_updated_at"`
-	// System: the distribution in the image; empty if there is none.
+	// System: the Linux distribution in the image; empty if there is none.
 	System string `json:"system"`
-	// Packages: how many packages were recognised.
+	// Packages: the number of recognised packages.
 	Packages int `json:"packages"`
-	// Warnings: what may make the result incomplete.
+	// Warnings: reasons why the result may be incomplete.
 	Warnings []string `json:"warnings"`
 }
 
-// Vulnerability is a vulnerability in a package of an image. FixedVersion is empty while there is none.
+// Vulnerability is a vulnerability in a package of an image. FixedVersion is empty if no fix is available.
 type Vulnerability struct {
 	ID              string `json:"id"`
 	Name            string `json:"name"`
@@ -39,27 +39,31 @@ type Vulnerability struct {
 	FixedVersion    string `json:"fixed_version"`
 }
 
-// SecurityPolicy is a security policy. Enforce: whether it refuses images; otherwise it only warns.
+// SecurityPolicy is a security policy for images. With Enforce, it rejects images that violate it; otherwise it only
+// warns.
 type SecurityPolicy struct {
 	ID string `json:"id,omitempty"`
-	// Name: a title for people.
+	// Name: a display name.
 	Name        string `json:"name,omitempty"`
 	Description string `json:"description,omitempty"`
 	// MaxSeverity: images with more severe vulnerabilities are not compliant.
 	MaxSeverity string `json:"max_severity,omitempty"`
-	// BlockOnSeverity: from this severity on, vulnerabilities make the image refused; none: no image is.
+	// BlockOnSeverity: images with vulnerabilities of this severity or higher are refused; with none, no image is
+	// refused for its vulnerabilities.
 	BlockOnSeverity string `json:"block_on_severity,omitempty"`
-	// AllowedRegistries: the hosts of registries; local are images that were built on a node. Empty: all.
+	// AllowedRegistries: the allowed registry hosts; local means images built on a node. Empty allows all.
 	AllowedRegistries []string `json:"allowed_registries,omitempty"`
 	// IgnoreUnfixed: whether vulnerabilities without a fixed version are ignored.
 	IgnoreUnfixed bool `json:"ignore_unfixed,omitempty"`
-	// Unscanned: what happens to images that no node could scan, or only without the Java database that they need.
+	// Unscanned: whether to allow images that no node could scan, or that were scanned without the Java database they
+	// need.
 	Unscanned string `json:"unscanned,omitempty"`
 	// Exceptions: vulnerabilities that are accepted.
 	Exceptions []VulnerabilityException `json:"exceptions,omitempty"`
-	// Namespaces: where the policy holds. Empty: everywhere; default only where no other policy holds.
+	// Namespaces: the namespaces to which the policy applies; empty means all. The policy default applies only where no
+	// other policy does.
 	Namespaces []string `json:"namespaces,omitempty"`
-	// Enforce: whether images are refused. Otherwise the policy only warns.
+	// Enforce: whether violating images are refused. Otherwise the policy only warns.
 	Enforce *bool `json:"enforce,omitempty"`
 
 	rest string // of a newer server
@@ -67,10 +71,10 @@ type SecurityPolicy struct {
 
 // VulnerabilityException is a vulnerability that a policy accepts.
 type VulnerabilityException struct {
-	// ID: such as CVE-2023-45853, in any letter case.
+	// ID: the vulnerability's id, such as CVE-2023-45853; case-insensitive.
 	ID     string `json:"id"`
 	Reason string `json:"reason"`
-	// Expires: a day, through which the exception holds, or a time. Without it, the exception does not end.
+	// Expires: the last day on which the exception applies, or an exact time. By default the exception never expires.
 	Expires string `json:"expires,omitempty"`
 
 	rest string // of a newer server

@@ -14,7 +14,7 @@ type Service struct {
 	LoadBalancingStrategy string     `json:"load_balancing_strategy"`
 	CreatedAt             time.Time  `json:"created_at"`
 	Endpoints             []Endpoint `json:"endpoints"`
-	// Ports: those of the virtual address.
+	// Ports: the ports of the service's virtual IP address.
 	Ports           []ServicePort       `json:"ports"`
 	SessionAffinity string              `json:"session_affinity"`
 	SessionTimeout  Quantity            `json:"session_timeout"`
@@ -24,7 +24,7 @@ type Service struct {
 	HealthCheck     *ServiceHealthCheck `json:"health_check"`
 }
 
-// Endpoint is an address of a service: a port of a replica, or an address that a user gave it, which has no container.
+// Endpoint is an endpoint of a service: either a replica's port, or a user-supplied address that has no container.
 type Endpoint struct {
 	ContainerID string `json:"container_id"`
 	IPAddress   string `json:"ip_address"`
@@ -34,7 +34,7 @@ type Endpoint struct {
 	Health string `json:"health"`
 }
 
-// ServiceUpdate is the settings of a service that users can change. None keeps the present value.
+// ServiceUpdate is the user-editable settings of a service. None keeps the current value.
 type ServiceUpdate struct {
 	LoadBalancingStrategy string              `json:"load_balancing_strategy,omitempty"`
 	HealthCheck           *ServiceHealthCheck `json:"health_check,omitempty"`
@@ -52,12 +52,12 @@ type ServiceUpdate struct {
 	Weights map[string]int `json:"weights,omitempty"`
 	// Ports: ports of the virtual address in addition to the container ports of the service's apps.
 	Ports []ServicePort `json:"ports,omitempty"`
-	// Endpoints: servers outside the cluster that get requests beside the service's apps.
+	// Endpoints: servers outside the cluster that receive requests in addition to the service's apps.
 	Endpoints []GivenEndpoint `json:"endpoints,omitempty"`
 }
 
-// NewService is a service that belongs to no app. Its endpoints are the given ones, and the replicas of apps that name
-// it.
+// NewService is the request to create a standalone service, which belongs to no app. Its endpoints are those listed
+// here, plus the replicas of any apps that refer to the service.
 type NewService struct {
 	ServiceUpdate
 	Name      string `json:"name"`
@@ -70,11 +70,11 @@ type NewService struct {
 type ServiceHealthCheck struct {
 	// Protocol: http, https, tcp or command.
 	Protocol string `json:"protocol,omitempty"`
-	// Path: for http and https.
+	// Path: the URL path, for http and https checks.
 	Path string `json:"path,omitempty"`
 	// Port: a container port or the name of one, by default the app's first.
 	Port Quantity `json:"port,omitempty"`
-	// Command: runs in the container.
+	// Command: the command to run in the container.
 	Command  string   `json:"command,omitempty"`
 	Interval Quantity `json:"interval,omitempty"`
 	Timeout  Quantity `json:"timeout,omitempty"`
@@ -86,22 +86,21 @@ type ServiceHealthCheck struct {
 	rest string // of a newer server
 }
 
-// ServicePort is a port of the service's virtual address.
+// ServicePort is a port on the service's virtual address.
 type ServicePort struct {
 	Port int `json:"port"`
-	// TargetPort: the port of the endpoints, by default Port. A name means the port that each app calls so.
+	// TargetPort: the port on the endpoints; by default Port. A name refers to the port with that name in each app.
 	TargetPort int `json:"target_port,omitempty"`
-	// HostPort: the port under which every node publishes it; by default it is not published.
+	// HostPort: the port on which every node publishes this port; by default it is not published.
 	HostPort int    `json:"host_port,omitempty"`
 	Protocol string `json:"protocol,omitempty"`
-	// Mode: with host, a node leads HostPort only to its own replicas, which then see the client's address.
+	// Mode: with host, a node forwards HostPort only to its own replicas, which then see the client's address.
 	Mode string `json:"mode,omitempty"`
 
 	rest string // of a newer server
 }
 
-// GivenEndpoint is the address of a server outside the cluster. Port is by default the target port of the service's
-// port.
+// GivenEndpoint is the address of a server outside the cluster. Port defaults to the service port's target port.
 type GivenEndpoint struct {
 	IPAddress string `json:"ip_address"`
 	Port      int    `json:"port,omitempty"`

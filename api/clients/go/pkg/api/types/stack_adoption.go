@@ -2,14 +2,14 @@
 
 package types
 
-// AdoptionInputs is returned by GET /stacks/{stack_name}/adoption. What a client needs before it reads the mounted
-// files of a project to adopt.
+// AdoptionInputs is returned by GET /stacks/{stack_name}/adoption. Information that a client needs before it reads the
+// mounted files of a project to adopt.
 type AdoptionInputs struct {
-	// NodeID: the project's node; null if the stack has services, so that nothing is adopted.
+	// NodeID: the node that runs the project; null if the stack already has services, in which case nothing is adopted.
 	NodeID string `json:"node_id"`
-	// SharedPaths: the mounted paths that other containers use, too, relative to the project's directory. Each needs a
-	// volume of its own, which the adoption leaves in place.
+	// SharedPaths: the mounted paths that other containers also use, relative to the project's directory. Each needs
+	// its own volume, whose data the adoption uses in place.
 	SharedPaths []string `json:"shared_paths"`
-	// Images: the image of each service's container, so that it need not be built.
+	// Images: the image of each service's existing container, so that the client need not build it.
 	Images map[string]string `json:"images"`
 }

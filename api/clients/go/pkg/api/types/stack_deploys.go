@@ -12,7 +12,7 @@ type StackDeploy struct {
 	IsFinal bool   `json:"is_final"`
 	// Atomic: whether the cluster rolls it back if it fails.
 	Atomic bool `json:"atomic"`
-	// Current: whether it is the newest one that succeeded and that no restore has replaced.
+	// Current: whether it is the newest successful deploy, and no restore has replaced it.
 	Current      bool                `json:"current"`
 	Author       string              `json:"author"`
 	CreatedAt    time.Time           `json:"created_at"`
@@ -20,30 +20,29 @@ type StackDeploy struct {
 	SupersededBy *int                `json:"superseded_by"`
 	Source       StackDeploySource   `json:"source"`
 	Changes      []StackDeployChange `json:"changes"`
-	// Warnings: what a rollback could not undo, and the manual changes that were left alone.
+	// Warnings: the changes that a rollback could not undo, and the manual changes that were preserved.
 	Warnings []string `json:"warnings"`
 }
 
-// StackDeploySource is part of what GET /stacks/{stack_name}/deploys returns. Where the version of a deploy comes from.
+// StackDeploySource is the origin of the version that a deploy applies.
 type StackDeploySource struct {
 	Kind   string `json:"kind"`
 	Commit string `json:"commit"`
-	// RunID: the run of the stack's pipeline that submitted it.
+	// RunID: the run of the stack's pipeline that submitted the deploy.
 	RunID    string `json:"run_id"`
 	Template string `json:"template"`
-	// RollbackTo: the deploy that a rollback restores; null if it undoes the one before.
+	// RollbackTo: for a rollback, the number of the deploy that it restores. Null if it undoes the previous deploy.
 	RollbackTo *int `json:"rollback_to"`
-	// Settings: the settings that it changes, such as variable DEBUG. It then deploys the code that runs.
+	// Settings: the settings that the deploy changes, such as variable DEBUG. Such a deploy reuses the running code.
 	Settings *[]string `json:"settings"`
 }
 
-// StackDeployChange is part of what GET /stacks/{stack_name}/deploys returns. What a deploy does with an object:
-// create, update, start, restart, delete or none.
+// StackDeployChange is a deploy's change to one object: create, update, start, restart, delete or none.
 type StackDeployChange struct {
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`
 	Change string `json:"change"`
-	// Deferred: whether all or part of it waits until the services are healthy.
+	// Deferred: whether all or part of the change waits until the services are healthy.
 	Deferred     bool   `json:"deferred"`
 	DeploymentID string `json:"deployment_id"`
 	Image        string `json:"image"`
@@ -79,8 +78,8 @@ type StackDeployDetail struct {
 	Cause *StackFailureCause `json:"cause"`
 }
 
-// StackDeployService is an app or job that an open deploy waits for. Ready of its Wanted replicas serve or have
-// completed.
+// StackDeployService is an app or job that a deploy in progress is waiting for. Ready of its Wanted replicas are
+// serving or have completed.
 type StackDeployService struct {
 	Kind         string `json:"kind"`
 	Name         string `json:"name"`
@@ -97,7 +96,7 @@ type StackDeployFailure struct {
 	Message        string          `json:"message"`
 	DeploymentID   string          `json:"deployment_id"`
 	FailedReplicas []FailedReplica `json:"failed_replicas"`
-	// Advice: the command that probably fixes it, if its logs show that it lacks a database.
+	// Advice: a command that will probably fix the failure, if the logs show that a database is missing.
 	Advice string `json:"advice"`
 }
 
@@ -106,11 +105,12 @@ type FailedReplica struct {
 	ContainerID string `json:"container_id"`
 	NodeID      string `json:"node_id"`
 	Message     string `json:"message"`
-	// Logs: its last lines; its node keeps more for a day.
+	// Logs: the last lines of its log. Its node retains more of the log for a day.
 	Logs string `json:"logs"`
 }
 
-// StackDeployAdoption is the takeover of a compose project on NodeID. CopiedBytes of about TotalBytes are copied.
+// StackDeployAdoption is the progress of adopting a running Compose project on NodeID. CopiedBytes of about TotalBytes
+// have been copied.
 type StackDeployAdoption struct {
 	NodeID      string `json:"node_id"`
 	Stage       string `json:"stage"`
@@ -118,8 +118,8 @@ type StackDeployAdoption struct {
 	TotalBytes  int    `json:"total_bytes"`
 }
 
-// StackDeployMigration is a migration of a deploy. Its status is unknown if it was stopped before its end, or its node
-// is lost.
+// StackDeployMigration is a migration run by a deploy. Its status is unknown if it was stopped early, or its node is
+// lost.
 type StackDeployMigration struct {
 	Name   string `json:"name"`
 	Status string `json:"status"`

@@ -4,50 +4,51 @@ package types
 
 import "time"
 
-// StackHistoryEntry is a deploy, build, rollback or restore of a stack.
+// StackHistoryEntry is a deploy, build, rollback or restore in a stack's history.
 type StackHistoryEntry struct {
-	// ID: the number, or else the ID of the run. Both select the entry in paths.
+	// ID: the number, or the ID of the pipeline run if there is no number. Either one identifies the entry in request
+	// paths.
 	ID string `json:"id"`
-	// Number: a deploy's own number, such as 7. Other entries follow it as 7.1 and 7.2. It is null for a build in
-	// progress, which becomes a deploy if it succeeds.
+	// Number: for a deploy, its number, such as 7. The entries that follow it are numbered 7.1, 7.2 and so on. Null for
+	// a build in progress, which becomes a deploy if it succeeds.
 	Number string `json:"number"`
-	// Kind: a build has not submitted a deploy. recovery is the restore of the whole cluster.
+	// Kind: build is a pipeline run that has not submitted a deploy. recovery is a restore of the whole cluster.
 	Kind   string `json:"kind"`
 	Status string `json:"status"`
-	// Title: where the version comes from, such as a commit or a recovery point; or the settings that it changes.
+	// Title: the origin of the version, such as a commit or a recovery point, or else the settings that the entry
+	// changes.
 	Title string `json:"title"`
-	// Message: what it waits for, or why it failed and what to do.
+	// Message: what the entry is waiting for, or why it failed and what to do.
 	Message string `json:"message"`
 	IsFinal bool   `json:"is_final"`
-	// Current: whether it has installed the version that the stack has now.
+	// Current: whether this entry installed the stack's current version.
 	Current bool `json:"current"`
-	// CanRollBack: whether the stack can be rolled back to it, by POST /stacks/NAME/deploys/NUMBER/redeploy.
+	// CanRollBack: whether the stack can be rolled back to this entry, with POST /stacks/NAME/deploys/NUMBER/redeploy.
 	CanRollBack bool `json:"can_roll_back"`
 	// Author: null if the cluster started it.
 	Author     string     `json:"author"`
 	CreatedAt  time.Time  `json:"created_at"`
 	FinishedAt *time.Time `json:"finished_at"`
 	Commit     string     `json:"commit"`
-	// Deploy: select its details at the routes for deploys, restores and pipeline runs.
+	// Deploy: the identifiers for getting details from the routes for deploys, restores and pipeline runs.
 	Deploy *int `json:"deploy"`
-	// Restore: select its details at the routes for deploys, restores and pipeline runs.
+	// Restore: the identifiers for getting details from the routes for deploys, restores and pipeline runs.
 	Restore *int `json:"restore"`
-	// RunID: select its details at the routes for deploys, restores and pipeline runs.
+	// RunID: the identifiers for getting details from the routes for deploys, restores and pipeline runs.
 	RunID    string              `json:"run_id"`
 	Changes  []StackDeployChange `json:"changes"`
 	Warnings []string            `json:"warnings"`
 }
 
-// StackHistoryLog is returned by GET /stacks/{stack_name}/history/{entry}/log. Lines of the log of a history entry,
-// each as step: text.
+// StackHistoryLog is a chunk of the log of a stack history entry. Each line has the form step: text.
 type StackHistoryLog struct {
 	Lines []string `json:"lines"`
-	// NextOffset: the value of offset for the lines that follow.
+	// NextOffset: the offset to pass to get the next chunk.
 	NextOffset int `json:"next_offset"`
-	// Ended: whether the entry has ended, so that a response without lines is the last one.
+	// Ended: whether the entry has ended. If so, a response without lines marks the end of the log.
 	Ended bool `json:"ended"`
-	// Message: why it failed, or what it waits for.
+	// Message: why the entry failed, or what it is waiting for.
 	Message string `json:"message"`
-	// Attempt: counts the nodes that its build was assigned to. Each starts a new log.
+	// Attempt: how many times the entry's build has been assigned to a node. Each attempt starts a new log.
 	Attempt int `json:"attempt"`
 }

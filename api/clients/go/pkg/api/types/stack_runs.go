@@ -2,17 +2,17 @@
 
 package types
 
-// OneOff is the service to run.
+// OneOff is a request to prepare a one-off container for a service.
 type OneOff struct {
 	// Compose: the whole project, as for a deploy.
 	Compose map[string]any `json:"compose"`
-	// Service: its name in the project.
+	// Service: the service's name in the project.
 	Service string `json:"service"`
 	// Decrypted: the values in Compose that came from encrypted files.
 	Decrypted []DecryptedValue `json:"decrypted,omitempty"`
 	// Dependencies: whether to create, update and start the services that it depends on.
 	Dependencies *bool `json:"dependencies,omitempty"`
-	// Pull: whether to look up the tags of these services and of itself again.
+	// Pull: whether to resolve the image tags of the service and its dependencies again.
 	Pull bool `json:"pull,omitempty"`
 	// Inspect: whether to read the entrypoint and the command of the image.
 	Inspect bool `json:"inspect,omitempty"`
@@ -21,13 +21,15 @@ type OneOff struct {
 	Spec map[string]any `json:"spec,omitempty"`
 	// Objects: the dependencies, and the volumes, secrets and config files that they and the service need.
 	Objects []DeployedObject `json:"objects,omitempty"`
-	// Temporary: copies of the secrets and config files that have changed, but that deployed services use. Only Spec
-	// has them, so delete them after its container.
+	// Temporary: temporary copies of changed secrets and config files whose originals deployed services still use. Only
+	// Spec uses the copies, so delete them after its container ends.
 	Temporary []DeployedObject `json:"temporary,omitempty"`
 	Warnings  []string         `json:"warnings,omitempty"`
-	// ImageEntrypoint: those of the image, with Inspect; empty if it has none, or cannot be read.
+	// ImageEntrypoint: the image's entrypoint and command, if Inspect was set; empty if the image has none or cannot be
+	// read.
 	ImageEntrypoint []string `json:"image_entrypoint,omitempty"`
-	// ImageCommand: those of the image, with Inspect; empty if it has none, or cannot be read.
+	// ImageCommand: the image's entrypoint and command, if Inspect was set; empty if the image has none or cannot be
+	// read.
 	ImageCommand []string `json:"image_command,omitempty"`
 
 	rest string // of a newer server

@@ -12,35 +12,35 @@ type StackSettings struct {
 	Build     StackBuild             `json:"build"`
 	// IsGenerated: whether the stack was deployed without a compose file, so that Build applies.
 	IsGenerated bool `json:"is_generated"`
-	// IsBuildPending: whether the last deploy of the files had other build settings.
+	// IsBuildPending: whether the build settings have changed since the last deploy of the files.
 	IsBuildPending bool `json:"is_build_pending"`
 }
 
 // StackVariable is a variable of a stack or of one of its services.
 type StackVariable struct {
 	Name string `json:"name"`
-	// Service: null for a stack variable, which fills ${NAME} in the files.
+	// Service: the service; null for a stack variable, which is substituted for ${NAME} in the files.
 	Service string `json:"service"`
-	// Value: null if it is secret.
+	// Value: the value; null if it is secret.
 	Value  string `json:"value"`
 	Secret bool   `json:"secret"`
-	// Source: Secret is a secret that the git settings name. The next deploy of the files reverts a manual one.
-	// database is the URL of an added database, one of its parts, or a variable of its server. extends comes from the
-	// service that this one extends.
+	// Source: where the value comes from. Secret is a secret that the git settings refer to. manual is a direct change,
+	// which the next deploy of the files reverts. database is an added database's URL, a part of that URL, or a
+	// variable of its server. extends is inherited from the service that this one extends.
 	Source string `json:"source"`
-	// Overrides: whether the setting hides a value in the files.
+	// Overrides: whether the setting overrides a value in the files.
 	Overrides bool `json:"overrides"`
-	// Unused: whether its service is gone, or the files do not use it.
+	// Unused: whether its service no longer exists, or the files do not use it.
 	Unused bool `json:"unused"`
-	// Expand: as it was set.
+	// Expand: the options with which the variable was set.
 	Expand bool `json:"expand"`
-	// OverrideDatabase: as it was set.
+	// OverrideDatabase: the options with which the variable was set.
 	OverrideDatabase bool `json:"override_database"`
-	// Build: whether builds get it as a build secret.
+	// Build: whether builds receive it as a build secret.
 	Build bool `json:"build"`
 }
 
-// StackRoute is a route of a service. Source and Unused are as for a variable.
+// StackRoute is a route of a service. Source and Unused mean the same as in StackVariable.
 type StackRoute struct {
 	Service string    `json:"service"`
 	Route   HttpRoute `json:"route"`
@@ -48,14 +48,15 @@ type StackRoute struct {
 	Unused  bool      `json:"unused"`
 }
 
-// StackServiceSettings is the other settings of a service.
+// StackServiceSettings is a service's settings other than its variables and routes.
 type StackServiceSettings struct {
 	Name string `json:"name"`
-	// Replicas: null if the files decide.
+	// Replicas: the saved replica count; null if the count comes from the files.
 	Replicas *int `json:"replicas"`
-	// Resources: those that settings decide.
+	// Resources: the resource limits and reservations that settings override.
 	Resources map[string]Quantity `json:"resources"`
-	// Spec: the spec of an added service; null for a service in the files, and for one that Extends another.
+	// Spec: the spec of a service that a setting added; null for a service in the files, and for one that Extends
+	// another.
 	Spec    map[string]any `json:"spec"`
 	Unused  bool           `json:"unused"`
 	Extends string         `json:"extends"`
@@ -63,117 +64,121 @@ type StackServiceSettings struct {
 	Fields []StackFieldSetting `json:"fields"`
 }
 
-// StackFieldSetting is a saved field of a service.
+// StackFieldSetting is a service field that is saved as a setting.
 type StackFieldSetting struct {
-	// Field: its name for unset, such as health_check or volumes./app/uploads.
+	// Field: the field's name as unset accepts it, such as health_check or volumes./app/uploads.
 	Field string `json:"field"`
-	// Value: null if the setting removes the value that the files have.
+	// Value: the saved value; null if the setting removes the value from the files.
 	Value any `json:"value"`
 }
 
-// StackDatabase is an added database.
+// StackDatabase is a database that was added to the stack through its settings.
 type StackDatabase struct {
 	Name     string `json:"name"`
 	Engine   string `json:"engine"`
 	Variable string `json:"variable"`
-	// Services: those that have its URL as Variable.
+	// Services: the services that receive the database's URL in Variable.
 	Services []string `json:"services"`
 	Volume   string   `json:"volume"`
-	// PasswordSecret: the secret with its password.
+	// PasswordSecret: the name of the secret that holds its password.
 	PasswordSecret string `json:"password_secret"`
 }
 
-// StackBuild is how a project without a compose file is built. Null leaves a value to the detector.
+// StackBuild is how to build a project that has no compose file. Null values are detected automatically.
 type StackBuild struct {
-	// BuildMethod: dockerfile is the project's own. A method also makes deploys ignore a compose file.
+	// BuildMethod: dockerfile uses the project's own Dockerfile. Setting any method also makes deploys ignore a compose
+	// file.
 	BuildMethod string `json:"build_method"`
-	// InstallCommand: shell commands. An empty one skips its step.
+	// InstallCommand: shell commands. An empty command skips its step.
 	InstallCommand string `json:"install_command"`
-	// BuildCommand: shell commands. An empty one skips its step.
+	// BuildCommand: shell commands. An empty command skips its step.
 	BuildCommand string `json:"build_command"`
 	// StartCommand: the shell command of the service web.
 	StartCommand string `json:"start_command"`
 	// OutputFolder: the folder to serve as a static site.
 	OutputFolder string `json:"output_folder"`
-	// SystemPackages: Debian packages for the image that runs these commands.
+	// SystemPackages: Debian packages to install in the image that runs these commands.
 	SystemPackages []string `json:"system_packages"`
 	// PublishServerCode: whether a static site includes files that look like server code.
 	PublishServerCode bool `json:"publish_server_code"`
-	// IgnoreEnvFile: whether deploys ignore the project's .env, also beside a compose file.
+	// IgnoreEnvFile: whether deploys ignore the project's .env, even if the project has a compose file.
 	IgnoreEnvFile bool `json:"ignore_env_file"`
-	// Secrets: the variables that the install and build steps get as build secrets.
+	// Secrets: the variables to pass to the install and build steps as build secrets.
 	Secrets []string `json:"secrets"`
 }
 
 // StackSettingsChange is the body of PATCH /stacks/{stack_name}/settings. Changes to the settings of a stack. Settings
-// that it does not name stay.
+// that are not mentioned stay unchanged.
 type StackSettingsChange struct {
-	// Variables: fill ${NAME} in the stack's files, and stand in for .env. Null removes one.
+	// Variables: values for ${NAME} in the stack's files, which also take the place of .env. Null removes a variable.
 	Variables map[string]any `json:"variables,omitempty"`
-	// Services: by name.
+	// Services: the changes for each service, by name.
 	Services map[string]ServiceChange `json:"services,omitempty"`
-	// Build: for a project without a compose file. It takes effect with the next build.
+	// Build: the build settings of a project without a compose file. They take effect with the next build.
 	Build *BuildChange `json:"build,omitempty"`
 	// DryRun: whether to return the changes without making them.
 	DryRun bool `json:"dry_run,omitempty"`
-	// Timeout: as for a deploy.
+	// Timeout: the same as for a deploy.
 	Timeout *float64 `json:"timeout,omitempty"`
 }
 
-// VariableChange is the new value of a variable. A string is short for Value.
+// VariableChange is the new value of a variable. A plain string is shorthand for Value.
 type VariableChange struct {
 	Value string `json:"value"`
-	// Secret: whether to store it as a secret, which no response shows. By default, a secret variable stays secret.
+	// Secret: whether to store the value as a secret, which no response shows. By default, a secret variable stays
+	// secret.
 	Secret *bool `json:"secret,omitempty"`
-	// Expand: whether each deploy fills ${NAME} in the value with a stack variable, or with a variable of an added
-	// database. $$ is then a dollar sign.
+	// Expand: whether each deploy replaces ${NAME} in the value with a stack variable, or with a variable of an added
+	// database. $$ then stands for a dollar sign.
 	Expand bool `json:"expand,omitempty"`
-	// OverrideDatabase: whether the clients of an added database get this stack variable instead of its URL. By
-	// default, that stays as it is.
+	// OverrideDatabase: whether an added database's clients get this stack variable instead of the database's URL. By
+	// default, the current choice is kept.
 	OverrideDatabase *bool `json:"override_database,omitempty"`
 }
 
 // ServiceChange is part of what PATCH /stacks/{stack_name}/settings takes. Changes to the settings of one service. Null
 // removes a setting, so that the value in the files applies again.
 type ServiceChange struct {
-	// Variables: environment variables of its containers.
+	// Variables: environment variables for the service's containers.
 	Variables map[string]any `json:"variables,omitempty"`
-	// Routes: each replaces the route with the same domain and path, but keeps the guards in the files, and those that
-	// were saved with it for another service.
+	// Routes: each route replaces the one with the same domain and path. It keeps the access guards from the files, and
+	// those that were saved with the route for another service.
 	Routes []HttpRoute `json:"routes,omitempty"`
-	// RemoveRoutes: as DOMAIN/PATH, or as DOMAIN for all its paths.
+	// RemoveRoutes: routes to remove, as DOMAIN/PATH, or as DOMAIN for all of a domain's paths.
 	RemoveRoutes []string `json:"remove_routes,omitempty"`
 	// Resources: cpu, memory, cpu_limit and memory_limit, as in an app.
 	Resources map[string]Quantity `json:"resources,omitempty"`
 	Replicas  *int                `json:"replicas,omitempty"`
-	// Spec: adds the service to the stack, or replaces an added one. Null deletes any added service, and keeps its
+	// Spec: adds the service to the stack, or replaces an added service. Null deletes an added service, but keeps its
 	// volumes.
 	Spec *Deployment `json:"spec,omitempty"`
-	// Database: adds the service as a database, in place of Spec. Adding a deleted one again finds its data.
+	// Database: an alternative to Spec that adds the service as a database. A deleted database that is added again gets
+	// its old data back.
 	Database *DatabaseChange `json:"database,omitempty"`
-	// Patch: a merge patch on any fields of its spec. Maps merge by entry, and so do mounts, ports, routes,
-	// dependencies and sidecars; other fields are replaced. Here, null removes the value that the files have.
+	// Patch: a merge patch for any fields of the service's spec. Maps, mounts, ports, routes, dependencies and sidecars
+	// are merged by entry; other fields are replaced. Here, null removes the value that the files set.
 	Patch map[string]any `json:"patch,omitempty"`
-	// Edit: in place of Patch, saves the difference of two specs.
+	// Edit: an alternative to Patch that saves the difference between two specs.
 	Edit *SpecEdit `json:"edit,omitempty"`
 	// Unset: the settings to remove, such as health_check, volumes or volumes./app/uploads.
 	Unset []string `json:"unset,omitempty"`
-	// Extends: adds the service as a worker with the image, variables and databases of this one. With a schedule in
-	// Patch, it is a cron job.
+	// Extends: the name of another service. Adds this service as a worker with that service's image, variables and
+	// databases. With a schedule in Patch, it becomes a cron job.
 	Extends string `json:"extends,omitempty"`
 }
 
-// DatabaseChange is a database with a generated password and a volume. If it exists, omitted fields stay as they are.
+// DatabaseChange is a database to add to a stack, with a generated password and a volume. If the database exists,
+// omitted fields keep their values.
 type DatabaseChange struct {
 	Engine string `json:"engine"`
-	// Services: get the connection URL, as do their migrations, and start after the database. Null, the default, means
-	// all but database servers, including later ones.
+	// Services: the services that get the connection URL and start after the database. Their migrations get the URL
+	// too. Null, the default, means all services except database servers, including services added later.
 	Services []string `json:"services,omitempty"`
-	// Variable: for the URL; by default DATABASE_URL, or REDIS_URL for Redis.
+	// Variable: the environment variable for the URL. Defaults to DATABASE_URL, or REDIS_URL for Redis.
 	Variable string `json:"variable,omitempty"`
-	// Image: by default the cluster setting databases.ENGINE_image.
+	// Image: defaults to the cluster setting databases.ENGINE_image.
 	Image string `json:"image,omitempty"`
-	// AppliesPassword: makes an older server take the password in its secret at each start. That restarts it.
+	// AppliesPassword: makes an older server set its password from its secret at each start. This restarts the server.
 	AppliesPassword bool `json:"applies_password,omitempty"`
 }
 
@@ -183,8 +188,8 @@ type SpecEdit struct {
 	After  map[string]any `json:"after"`
 }
 
-// BuildChange is part of what PATCH /stacks/{stack_name}/settings takes. Changes to the fields of StackBuild. Omitted
-// fields stay, and null removes a setting.
+// BuildChange is a partial update of a stack's build settings (StackBuild). Omitted fields are unchanged, and null
+// removes a setting.
 type BuildChange struct {
 	BuildMethod       string   `json:"build_method,omitempty"`
 	InstallCommand    string   `json:"install_command,omitempty"`
@@ -194,32 +199,34 @@ type BuildChange struct {
 	SystemPackages    []string `json:"system_packages,omitempty"`
 	PublishServerCode *bool    `json:"publish_server_code,omitempty"`
 	IgnoreEnvFile     *bool    `json:"ignore_env_file,omitempty"`
-	// Secrets: by name, whether builds get this stack variable or database URL as a build secret. Others stay.
+	// Secrets: maps the name of a stack variable or database URL to whether builds receive it as a build secret. Names
+	// that are not listed are unchanged.
 	Secrets map[string]bool `json:"secrets,omitempty"`
 }
 
-// StackVariables is the values with which a client fills in a stack's files. Secret ones are references, which nodes
-// expand.
+// StackVariables is the values that a client interpolates into a stack's files. Secret values are returned as
+// references, which nodes expand.
 type StackVariables struct {
 	Variables map[string]string `json:"variables"`
-	// BaseImages: the settings builds.*, for generated Dockerfiles.
+	// BaseImages: the builds.* cluster settings, which generated Dockerfiles use.
 	BaseImages BuildSettings `json:"base_images"`
-	// HasOwnFiles: whether the stack has services from files that were not generated.
+	// HasOwnFiles: whether the stack has services defined in user-written files, as opposed to generated ones.
 	HasOwnFiles bool `json:"has_own_files"`
-	// DatabaseVariables: those of added databases, below Variables. They are not part of .env. A name that starts with
-	// HIVEMIND_DB__ fills the references to its rest that have no value and no default.
+	// DatabaseVariables: the variables of the databases added with hivemind database add. They have lower precedence
+	// than Variables, and are not part of .env. A variable named HIVEMIND_DB__ plus a name is the fallback for
+	// references to that name that have no value and no default.
 	DatabaseVariables map[string]string `json:"database_variables"`
-	// UnsetDatabaseUrls: the usual variables for a database's URL that no setting provides. Empty after the first
-	// deploy of the files, because a running app may not need them.
+	// UnsetDatabaseUrls: the conventional database URL variables that no setting provides. Empty after the first deploy
+	// of the files, because a running app may not need them.
 	UnsetDatabaseUrls []string `json:"unset_database_urls"`
 	// Build: the stack's build settings.
 	Build StackBuild `json:"build"`
-	// BuildSecrets: the values for build.secrets, as in Variables.
+	// BuildSecrets: the values for build.secrets, in the same form as Variables.
 	BuildSecrets map[string]string `json:"build_secrets"`
 }
 
-// BuildSettings is part of what GET /stacks/{stack_name}/variables returns. Each field is a separate setting, whose
-// description is for users.
+// BuildSettings is the base images of generated Dockerfiles. Each field is a separate cluster setting, and its
+// description is shown to users.
 type BuildSettings struct {
 	NodeImage   any `json:"node_image"`
 	PythonImage any `json:"python_image"`

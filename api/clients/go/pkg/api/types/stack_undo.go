@@ -2,17 +2,17 @@
 
 package types
 
-// StackChangeUndo is the options of a rollback of the last change. The body may be left out.
+// StackChangeUndo is the optional request body for rolling back a stack's last change.
 type StackChangeUndo struct {
-	// Deploy: return to this retained deploy instead. The services that were added since then stay.
+	// Deploy: the number of a retained deploy to roll back to instead. Services added since that deploy are kept.
 	Deploy *int `json:"deploy,omitempty"`
 	// DryRun: whether to return the changes without making them.
 	DryRun bool `json:"dry_run,omitempty"`
-	// Timeout: as for a deploy.
+	// Timeout: works as it does for a deploy.
 	Timeout *float64 `json:"timeout,omitempty"`
 }
 
-// StackUndo is the result of a rollback of a whole stack.
+// StackUndo is the result of rolling back a whole stack.
 type StackUndo struct {
 	Name       string           `json:"name"`
 	Message    string           `json:"message"`
@@ -22,14 +22,14 @@ type StackUndo struct {
 	Checkpoint string           `json:"checkpoint"`
 	Deploy     *int             `json:"deploy"`
 	Adoption   *AdoptionPlan    `json:"adoption"`
-	// Restores: the number of the deploy to which the stack returns.
+	// Restores: the number of the deploy that the stack is rolled back to.
 	Restores int `json:"restores"`
-	// Undoes: a sentence that names the change that is undone.
+	// Undoes: a sentence that describes the change being undone.
 	Undoes string `json:"undoes"`
-	// Changes: the code, variables and fields that change.
+	// Changes: the code, variables and fields that the rollback changes.
 	Changes []string `json:"changes"`
-	// Keeps: the databases, volumes, domains and services that stay as they are today.
+	// Keeps: the databases, volumes, domains and services that the rollback leaves unchanged.
 	Keeps []string `json:"keeps"`
-	// Skips: the newer deploys that changed only what a rollback keeps.
+	// Skips: newer deploys that were skipped, because they changed only things that a rollback keeps.
 	Skips []int `json:"skips"`
 }

@@ -4,180 +4,190 @@ package types
 
 import "time"
 
-// Stack is a stack. Its objects are in the namespace of its name.
+// Stack is a stack. Its objects are in the namespace with the same name.
 type Stack struct {
 	Name string `json:"name,omitempty"`
 	Apps *int   `json:"apps,omitempty"`
-	// RunningApps: the number of apps that run or have ended well.
+	// RunningApps: the number of apps that are running or have completed successfully.
 	RunningApps *int `json:"running_apps,omitempty"`
-	// Status: running if all apps run or have ended well; otherwise the status of the first app that does not. It is
-	// scaled_down if all are stopped, partly_stopped if some are, and degraded while the responses of its domains fail
-	// or are slow. A stack from a repository without apps is deploying, failed or empty, by its last run. One that has
-	// only settings is empty. One that adopts a compose project is deploying or failed until it has apps.
+	// Status: running if all apps are running or have completed successfully, and otherwise the status of the first
+	// other app. It is scaled_down if all apps are stopped, partly_stopped if some are, and degraded while responses on
+	// its domains fail or are slow. A git stack without apps is deploying, failed or empty, depending on its last run.
+	// A stack that has only settings is empty. A stack that is adopting a Compose project is deploying or failed until
+	// it has apps.
 	Status    string     `json:"status,omitempty"`
 	UpdatedAt *time.Time `json:"updated_at,omitempty"`
-	// FailedUpdates: the apps whose update by the last deploy has failed. They may well run, in their old version.
+	// FailedUpdates: the apps that the last deploy failed to update. They may still be running their old version.
 	FailedUpdates []string `json:"failed_updates,omitempty"`
-	// Source: the files that it was read from. The cluster keeps them for the next change, encrypted.
+	// Source: the files that Compose was read from. The cluster stores them, encrypted, for later changes.
 	Source *StackSource `json:"source,omitempty"`
-	// Urls: the addresses of its routes, without redirects; at most ten.
+	// Urls: the URLs of up to ten of its routes, excluding redirects.
 	Urls []string `json:"urls,omitempty"`
-	// Message: why its domains fail; "" if they do not.
+	// Message: why requests to its domains fail. Empty if they do not.
 	Message string `json:"message,omitempty"`
-	// Protection: what all its data has against the loss of a machine: none, backups, copies or copies_and_backups;
-	// stateless if it has no data on nodes.
+	// Protection: the protection against losing a machine that covers all of its data: none, backups, copies
+	// (replication) or copies_and_backups. It is stateless if the stack has no data on nodes.
 	Protection string `json:"protection,omitempty"`
 	// DeployedAt: the start of the last deploy that changed its files, or created or updated an app.
 	DeployedAt *time.Time `json:"deployed_at,omitempty"`
-	// LastDeploy: the newest deploy; null if the stack has none on record.
+	// LastDeploy: the newest deploy, or null if none is recorded.
 	LastDeploy *StackDeploySummary `json:"last_deploy,omitempty"`
-	// CloneOf: the stack of which it is an isolated clone; null for other stacks.
+	// CloneOf: if the stack is an isolated clone, the name of the original stack. Otherwise null.
 	CloneOf string `json:"clone_of,omitempty"`
-	// Summary: one status with one sentence, which combines the other fields and the history.
+	// Summary: an overall status and a one-sentence explanation, derived from the other fields and the history.
 	Summary *StackSummary `json:"summary,omitempty"`
 	// BlocksOutbound: whether it is a clone whose containers cannot reach the internet, nodes or published ports.
 	BlocksOutbound *bool `json:"blocks_outbound,omitempty"`
-	// Compose: the project in the form that docker compose config --format json prints.
+	// Compose: the project, in the format that docker compose config --format json prints.
 	Compose map[string]any `json:"compose"`
 	// Decrypted: the values in Compose that came from encrypted files.
 	Decrypted []DecryptedValue `json:"decrypted,omitempty"`
 	// Variables: the stack variables that Compose was read with, from GET /stacks/NAME/variables. If they are missing
 	// or outdated, the cluster reads Source again.
 	Variables map[string]string `json:"variables,omitempty"`
-	// Prune: whether to delete the apps that are not in the project any more. By default they are deleted, unless the
-	// project has none of the stack's services, and so is probably another one.
+	// Prune: whether to delete apps that are no longer in the project. By default they are deleted, unless the project
+	// has none of the stack's services, which suggests that it is a different project.
 	Prune *bool `json:"prune,omitempty"`
-	// Pull: whether to look up all tags again, so that services with a new image are updated.
+	// Pull: whether to resolve all image tags again, so that services with a new image are updated.
 	Pull bool `json:"pull,omitempty"`
 	// DryRun: whether to return the changes without making them.
 	DryRun bool `json:"dry_run,omitempty"`
-	// Stage: with first, the deletions, and the moves of domains and ports between apps, are left for the same request
-	// with last, which you send when the apps are healthy. Prefer Atomic.
+	// Stage: first postpones deletions, and moves of domains and ports between apps. Send the same request with last to
+	// apply them once the apps are healthy. Prefer Atomic.
 	Stage string `json:"stage,omitempty"`
-	// Atomic: whether the cluster applies the deploy in stages, and finishes it or rolls it back. The old services
-	// serve until the new ones are healthy. By default, all changes are made at once, and stay.
+	// Atomic: whether the cluster applies the deploy in stages, and then finishes it or rolls it back. The old services
+	// keep serving until the new ones are healthy. By default, all changes are made at once, without automatic
+	// rollback.
 	Atomic bool `json:"atomic,omitempty"`
-	// Timeout: how many seconds you are prepared to wait for a service. No default deadline is shorter.
+	// Timeout: how many seconds you are prepared to wait for a service. Shorter default deadlines are raised to this
+	// value.
 	Timeout *float64 `json:"timeout,omitempty"`
 	// Restart: the services that get new containers even if they are unchanged.
 	Restart []string `json:"restart,omitempty"`
-	// Adopt: whether to take over the Docker Compose project of this name that a node runs, with its data. It needs
+	// Adopt: whether to take over the Docker Compose project of this name that runs on a node, with its data. Requires
 	// Atomic and node access.
 	Adopt bool `json:"adopt,omitempty"`
-	// AdoptOptions: the details of Adopt.
+	// AdoptOptions: options for Adopt.
 	AdoptOptions *AdoptionRequest `json:"adopt_options,omitempty"`
 	Objects      []DeployedObject `json:"objects,omitempty"`
-	// Warnings: what the stack does otherwise than its author may expect.
+	// Warnings: ways in which the stack may behave differently than its author expects.
 	Warnings []string `json:"warnings,omitempty"`
-	// Deferred: the changes that the first stage has left for the last.
+	// Deferred: the changes that the first stage postponed to the last stage.
 	Deferred []DeployedObject `json:"deferred,omitempty"`
-	// Checkpoint: names this deploy for POST /stacks/NAME/revert; null if there is nothing to roll back.
+	// Checkpoint: identifies this deploy for POST /stacks/NAME/revert; null if there is nothing to roll back.
 	Checkpoint string `json:"checkpoint,omitempty"`
-	// Deploy: the number under which GET /stacks/NAME/deploys/NUMBER has its progress and its result; null for a dry
-	// run, and if nothing had to change.
+	// Deploy: the deploy's number, for reading its progress and result at GET /stacks/NAME/deploys/NUMBER; null for a
+	// dry run, or if nothing had to change.
 	Deploy *int `json:"deploy,omitempty"`
-	// Adoption: how the deploy takes over a compose project; null if it does not.
+	// Adoption: the plan for taking over a compose project; null if the deploy adopts none.
 	Adoption *AdoptionPlan `json:"adoption,omitempty"`
 
 	rest string // of a newer server
 }
 
-// StackSource is the repository that a stack follows. The pipeline of the stack's name has all settings, and the runs.
+// StackSource is the git repository from which a stack is deployed. The full settings and the runs are in the pipeline
+// with the same name as the stack.
 type StackSource struct {
-	// RepositoryURL: of a git repository, such as https://github.com/user/repo.
+	// RepositoryURL: the URL of a git repository, such as https://github.com/user/repo.
 	RepositoryURL string `json:"repository_url"`
-	// Branch: by default main, or the repository's default branch if it has no main.
+	// Branch: defaults to main, or to the repository's default branch if it has no main.
 	Branch string `json:"branch,omitempty"`
-	// Path: the folder in the repository; empty for its root.
+	// Path: the folder in the repository. Empty for its root.
 	Path string `json:"path,omitempty"`
-	// Owner: the user whose permissions the deploys have; null if that user was deleted.
+	// Owner: the user with whose permissions the deploys run. Null if that user was deleted.
 	Owner      string `json:"owner,omitempty"`
 	HasWebhook *bool  `json:"has_webhook,omitempty"`
-	// PollInterval: how often to look for a new commit or tag, such as 1m; by default every 5 minutes if the stack has
-	// a webhook, and else never.
+	// PollInterval: how often to poll for a new commit or tag, such as 1m. The default is every 5 minutes if the stack
+	// has a webhook, and otherwise never.
 	PollInterval Quantity `json:"poll_interval,omitempty"`
-	// CommitHash: of the version that runs; null if it is not known to be from git.
+	// CommitHash: describe the running version. Null if that version is not known to come from git.
 	CommitHash string `json:"commit_hash,omitempty"`
-	// CommitMessage: of the version that runs; null if it is not known to be from git.
+	// CommitMessage: describe the running version. Null if that version is not known to come from git.
 	CommitMessage string `json:"commit_message,omitempty"`
-	// DeployedAt: of the version that runs; null if it is not known to be from git.
+	// DeployedAt: describe the running version. Null if that version is not known to come from git.
 	DeployedAt *time.Time `json:"deployed_at,omitempty"`
-	// RolledBack: whether a rollback or restore has returned to that commit, which then stays until the next push.
+	// RolledBack: whether a rollback or restore returned the stack to that commit. It then stays there until the next
+	// push.
 	RolledBack *bool `json:"rolled_back,omitempty"`
-	// Drifted: whether the stack differs from the result of that deploy; null before it, and during a run.
+	// Drifted: whether the stack differs from the result of that deploy. Null before the first deploy, and during a
+	// run.
 	Drifted *bool `json:"drifted,omitempty"`
 	// Drift: the objects that differ.
 	Drift []Drift `json:"drift,omitempty"`
-	// LastRun: the newest run; null before the first one.
+	// LastRun: the newest run. Null before the first run.
 	LastRun *StackRun `json:"last_run,omitempty"`
-	// SeenAt: when a poll or a deploy has last read the repository, to some minutes; null if none has.
+	// SeenAt: when a poll or a deploy last read the repository, accurate to a few minutes. Null if none has.
 	SeenAt *time.Time `json:"seen_at,omitempty"`
-	// PollError: why the latest polls have failed; null if they have not.
+	// PollError: why the latest polls failed, or null if they succeeded.
 	PollError string `json:"poll_error,omitempty"`
-	// IgnoredFile: what the last run has found for another build method than the stack's; null if nothing.
+	// IgnoredFile: a file that the last run found but ignored, because it belongs to a different build method than the
+	// stack's. Null if there is none.
 	IgnoredFile *IgnoredFile `json:"ignored_file,omitempty"`
-	// RepositorySecret: the name of a secret in the stack's namespace with the login for the repository.
+	// RepositorySecret: the name of a secret in the stack's namespace that has the repository's credentials.
 	RepositorySecret string `json:"repository_secret,omitempty"`
-	// TriggerConfig: what begins a run; by default all pushes to the branch that change the stack's folder.
+	// TriggerConfig: the events that start a run. By default, every push to the branch that changes the stack's folder
+	// does.
 	TriggerConfig    *PipelineTriggers   `json:"trigger_config,omitempty"`
 	BuildConfig      *PipelineBuild      `json:"build_config,omitempty"`
 	DeploymentConfig *PipelineDeployment `json:"deployment_config,omitempty"`
 	TestConfig       *PipelineTests      `json:"test_config,omitempty"`
 	RunConfig        *PipelineRuns       `json:"run_config,omitempty"`
-	// Steps: commands in containers, such as tests, which must succeed before the deploy.
+	// Steps: commands to run in containers, such as tests, which must succeed before the deploy.
 	Steps         []PipelineStep `json:"steps,omitempty"`
 	CacheConfig   *PipelineCache `json:"cache_config,omitempty"`
 	WebhookURL    string         `json:"webhook_url,omitempty"`
 	WebhookSecret string         `json:"webhook_secret,omitempty"`
-	// StatusConfig: the git server shows the result beside each commit; by default it does not.
+	// StatusConfig: reports the result of each commit to the git server. By default, no status is reported.
 	StatusConfig *CommitStatus `json:"status_config,omitempty"`
-	// StackConfig: the folder, the files and their variables; by default the usual files in the repository's root.
+	// StackConfig: the folder, the files and their variables. Defaults to the conventional files in the repository's
+	// root.
 	StackConfig *PipelineStack `json:"stack_config,omitempty"`
 
 	rest string // of a newer server
 }
 
-// Drift is an object that is not as the commit's deploy has left it.
+// Drift is an object that differs from what the commit's deploy left.
 type Drift struct {
 	// Kind: app, job, network-policy or config-file.
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`
 	Change string `json:"change"`
-	// Fields: those that were changed.
+	// Fields: the names of the changed fields.
 	Fields []string `json:"fields"`
 }
 
-// StackRun is a run of a stack's pipeline, in short.
+// StackRun is a summary of a run of a stack's pipeline.
 type StackRun struct {
 	ID     string `json:"id"`
 	Number int    `json:"number"`
 	// Status: pending, running, success, failed or canceled.
 	Status string `json:"status"`
-	// CommitHash: null if the run is yet to find the newest commit.
+	// CommitHash: the commit being deployed; null if the run has not resolved the newest commit yet.
 	CommitHash string `json:"commit_hash"`
-	// Message: why the run failed, or what it waits for.
+	// Message: why the run failed, or what it is waiting for.
 	Message string `json:"message"`
-	// DeployedBy: the deploy that has made its commit run after the run had failed, such as a change of settings.
+	// DeployedBy: if the run failed, the number of a later deploy that got its commit running, such as a settings
+	// change.
 	DeployedBy *int   `json:"deployed_by"`
 	Name       string `json:"name"`
 	RunID      string `json:"run_id"`
-	// Warnings: what a rollback does not restore.
+	// Warnings: anything that a rollback does not restore.
 	Warnings *[]string `json:"warnings"`
 }
 
-// IgnoredFile is a file of the repository that pushes ignore, because the stack has another build method.
+// IgnoredFile is a file in the repository that is ignored on push, because the stack uses a different build method.
 type IgnoredFile struct {
 	Name string `json:"name"`
-	// Format: the method that would use the file.
+	// Format: the build method that would use the file.
 	Format string `json:"format"`
 }
 
-// StackDeploySummary is a deploy of a stack.
+// StackDeploySummary is the status of a stack deploy.
 type StackDeploySummary struct {
-	// Number: counts the deploys of the stack, from 1.
+	// Number: the deploy's sequence number within the stack, starting at 1.
 	Number int    `json:"number"`
 	Status string `json:"status"`
-	// Message: what it waits for, or why it failed and what to do.
+	// Message: what the deploy is waiting for, or why it failed and what to do.
 	Message string `json:"message"`
 }
 
@@ -241,39 +251,38 @@ type StackDetail struct {
 	Topology []StackMember `json:"topology"`
 }
 
-// StackUnapplied is part of what GET /stacks/{stack_name} returns. Something that a user has asked for, and that the
-// stack's services lack.
+// StackUnapplied is a change that a user has requested, but that is not applied to the stack's services.
 type StackUnapplied struct {
-	// Kind: commit is the newest one, which is not deployed. domain is a saved domain that nothing serves. variable is
-	// a stack variable that takes effect with the next deploy of the files. update is a service whose update has
-	// failed. setting is another saved setting that no deploy has applied. Service is a worker or cron job that does
-	// not run, because the service that it extends is gone. volume is one that a setting mounts in a service that is
-	// gone, as after a rename.
+	// Kind: commit if the newest commit is not deployed. domain for a saved domain that nothing serves. variable for a
+	// stack variable that takes effect with the next deploy of the files. update for a service whose update has failed.
+	// setting for any other saved setting that no deploy has applied. Service for a worker or cron job that does not
+	// run because the service that it extends is gone. volume for a volume that a setting mounts in a service that is
+	// gone, for example after a rename.
 	Kind string `json:"kind"`
-	// Service: empty if it concerns the whole stack.
+	// Service: the affected service. Empty if the change concerns the whole stack.
 	Service string `json:"service"`
-	// Name: the commit's hash, the domain, the variable, the volume, or the fields of the update; empty if it is
-	// unknown. Names of variables need the permission to read them.
+	// Name: the commit hash, the domain, the variable, the volume, or the fields of the update. Empty if unknown.
+	// Variable names are shown only to users with permission to read them.
 	Name string `json:"name"`
 	// Message: the cause, and the command that fixes it.
 	Message string `json:"message"`
 }
 
 // StackManualChange is a service that differs from the stack's files and settings. The next deploy of the files reverts
-// that.
+// the change.
 type StackManualChange struct {
 	Service string `json:"service"`
-	// Fields: such as image or env.DEBUG; deleted if the service is gone.
+	// Fields: the fields that differ, such as image or env.DEBUG, or deleted if the service is gone.
 	Fields []string `json:"fields"`
 }
 
-// StackLayerData is part of what GET /stacks/{stack_name} returns. Databases and upload folders that are deleted with a
-// service's container, because no volume has them.
+// StackLayerData is part of what GET /stacks/{stack_name} returns. Databases and upload folders that are not on a
+// volume, and would be deleted with a service's container.
 type StackLayerData struct {
 	Service string `json:"service"`
-	// Paths: in the container.
+	// Paths: their paths in the container.
 	Paths []string `json:"paths"`
-	// Message: the warning, with the commands that keep the data.
+	// Message: the warning, with the commands that preserve the data.
 	Message string `json:"message"`
 }
 
@@ -330,29 +339,29 @@ type StackMember struct {
 	Nodes []string `json:"nodes"`
 }
 
-// ComposeFiles is a compose file as it is written.
+// ComposeFiles is the unparsed text of a compose file, with the variables and other files needed to read it.
 type ComposeFiles struct {
 	File string `json:"file"`
-	// Variables: the contents of the file .env beside it.
+	// Variables: the contents of the .env file in the same directory.
 	Variables string `json:"variables,omitempty"`
-	// Environment: variables that take precedence over those, as the ones of a shell.
+	// Environment: variables that take precedence over .env, as shell variables do.
 	Environment map[string]string `json:"environment,omitempty"`
-	// Overrides: the names in Files of compose files that override File, each those before it.
+	// Overrides: the names in Files of compose files that override File. Later files override earlier ones.
 	Overrides []string `json:"overrides,omitempty"`
-	// Files: the files that it names, by their paths relative to it. The node has no others. A path with a final slash
-	// is an empty directory.
+	// Files: the files that the compose file refers to, by relative path. The node can read no other files. A path with
+	// a trailing slash is an empty directory.
 	Files map[string]LocalFile `json:"files,omitempty"`
 
 	rest string // of a newer server
 }
 
-// LocalFile is a file beside a compose file.
+// LocalFile is a file in the directory of a compose file.
 type LocalFile struct {
 	Content string `json:"content"`
-	// Encoding: base64 for contents that are not text.
+	// Encoding: base64 for binary contents.
 	Encoding   string `json:"encoding,omitempty"`
 	Executable bool   `json:"executable,omitempty"`
-	// Access: by default 0644, or 0755 if the file is Executable, and root.
+	// Access: the mode and owner. Defaults to 0644 (0755 if the file is Executable), owned by root.
 	Access *FileAccess `json:"access,omitempty"`
 
 	rest string // of a newer server
@@ -368,47 +377,50 @@ type FileAccess struct {
 	rest string // of a newer server
 }
 
-// DecryptedValue is a value from an encrypted file. It is stored as a secret, and specs get a reference in its place.
+// DecryptedValue is a value decrypted from an encrypted file. It is stored as a secret, and specs get a reference to it
+// instead.
 type DecryptedValue struct {
-	// Name: its variable, or its path in the values of a chart.
+	// Name: the variable's name, or its path in a Helm chart's values.
 	Name  string `json:"name"`
 	Value string `json:"value"`
-	// File: its env file, relative to the compose file.
+	// File: the env file that it comes from, relative to the compose file.
 	File string `json:"file,omitempty"`
-	// KeepInFile: whether the stored env file keeps the value, because it is used where no reference works.
+	// KeepInFile: whether the stored env file keeps the value, because it is used where a reference does not work.
 	KeepInFile bool `json:"keep_in_file,omitempty"`
 }
 
-// AdoptionRequest is the details of adopt. All paths but Directory are relative to that.
+// AdoptionRequest is part of what PUT /stacks/{stack_name} takes. Options for a deploy that adopts a running docker
+// compose project. Paths are relative to Directory.
 type AdoptionRequest struct {
-	// AllowDisconnect: whether to accept that containers lose connections. A loss of data is never accepted.
+	// AllowDisconnect: whether to proceed even if containers lose connections. Data loss is never accepted.
 	AllowDisconnect bool `json:"allow_disconnect,omitempty"`
-	// Directory: the client's project directory. It tells apart projects with the same name.
+	// Directory: the client's project directory. It distinguishes projects with the same name.
 	Directory string `json:"directory,omitempty"`
-	// Files: the compose files and the files of variables that the client has read.
+	// Files: the compose files and the env files that the client has read.
 	Files []string `json:"files,omitempty"`
-	// EnvFiles: the compose files and the files of variables that the client has read.
+	// EnvFiles: the compose files and the env files that the client has read.
 	EnvFiles []string `json:"env_files,omitempty"`
 	// BuiltImages: the images that the client builds for this deploy, which replace the running ones.
 	BuiltImages []string `json:"built_images,omitempty"`
-	// Folders: the project's folders, by the volumes that stand for them.
+	// Folders: the project's folders, keyed by the name of the volume that represents each.
 	Folders map[string]string `json:"folders,omitempty"`
 }
 
-// DeployedObject is an object, and what the deploy does with it: create, update, start, restart, run, delete or none.
+// DeployedObject is part of what PUT /stacks/{stack_name} returns. One object of a deploy, and its change: create,
+// update, start, restart, run, delete or none.
 type DeployedObject struct {
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`
 	Change string `json:"change"`
-	// DeploymentID: the deployment that updates the app, which may have been running already.
+	// DeploymentID: the rollout that updates the app. It may already have been in progress.
 	DeploymentID string `json:"deployment_id"`
-	// Fields: in the response to a dry run, what an update changes, compared with what runs.
+	// Fields: in a dry run, the fields that an update changes, compared with what is running.
 	Fields []FieldChange `json:"fields"`
 }
 
 // FieldChange is a value that a deploy changes.
 type FieldChange struct {
-	// Field: such as image, env.DEBUG, routes[shop.example.com], or line 12 of a config file.
+	// Field: the path of the value, such as image, env.DEBUG, routes[shop.example.com], or line 12 of a config file.
 	Field string `json:"field"`
 	// Old: the value in use, as text or JSON; null if there is none. Secret values are <hidden>.
 	Old string `json:"old"`
@@ -416,33 +428,33 @@ type FieldChange struct {
 	New string `json:"new"`
 }
 
-// AdoptionPlan is how a deploy takes over a compose project.
+// AdoptionPlan is the plan by which a deploy takes over a running docker compose project.
 type AdoptionPlan struct {
 	NodeID string `json:"node_id"`
 	// Project: the name of the compose project.
 	Project string `json:"project"`
-	// Containers: the names of those that are stopped, and no longer start at boot.
+	// Containers: the names of the containers that the deploy stops, and disables from starting at boot.
 	Containers []string       `json:"containers"`
 	Copies     []AdoptionCopy `json:"copies"`
-	// HostPaths: the paths of the node that the stack mounts. They are not copied, so both versions share them.
+	// HostPaths: the host paths that the stack mounts. They are not copied, so the project and the stack share them.
 	HostPaths []string `json:"host_paths"`
-	// InPlace: the volumes that stand for such paths, because other containers use these folders, too.
+	// InPlace: the volumes that refer to such host paths, because other containers also use those folders.
 	InPlace []string `json:"in_place"`
 }
 
-// AdoptionCopy is a volume of the stack, and in words the data that it gets.
+// AdoptionCopy is a volume of the stack, and a description of the data that is copied into it.
 type AdoptionCopy struct {
 	Volume string `json:"volume"`
 	Source string `json:"source"`
 }
 
-// Compose is the project in a compose file. Compose, Source and Variables are those of PUT /stacks/{stack_name}.
+// Compose is a parsed compose project. Pass Compose, Source and Variables to PUT /stacks/{stack_name}.
 type Compose struct {
 	Compose map[string]any `json:"compose"`
-	// Source: the files without those of secrets.
+	// Source: the submitted files, except those that contain secrets.
 	Source   ComposeFiles `json:"source"`
 	Warnings []string     `json:"warnings"`
-	// WebPorts: where a domain could lead, the likeliest first. Empty if the file has domains.
+	// WebPorts: candidate ports to route a domain to, the most likely first. Empty if the file already has domains.
 	WebPorts []WebPort `json:"web_ports"`
 	// Variables: the stack variables that the file was read with.
 	Variables map[string]string `json:"variables"`

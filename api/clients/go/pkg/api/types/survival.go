@@ -4,29 +4,29 @@ package types
 
 import "time"
 
-// Survival is returned by GET /stacks/{stack_name}/survival. What stops if a machine dies, the worst first. Outcome is
-// the worst one, and survives if there is none.
+// Survival is a failure impact report: the impact of a machine failure on each object, worst first. Outcome is the
+// worst impact, or survives if nothing is affected.
 type Survival struct {
 	Outcome string `json:"outcome"`
 	Fates   []Fate `json:"fates"`
 }
 
-// Fate is part of what GET /stacks/{stack_name}/survival returns. What happens to one object if one machine fails
-// permanently.
+// Fate is the impact on one object if one machine fails permanently.
 type Fate struct {
 	NodeID string `json:"node_id"`
 	Kind   string `json:"kind"`
-	// Name: bare; "" for the cluster and for the domains.
+	// Name: the object's name without its namespace. Empty for the cluster and for the domains.
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
-	// Outcome: it survives without downtime; moves to another node automatically; waits for the machine or a person; is
-	// lost, at least since its last backup; or the cluster cannot tell, which is unknown.
+	// Outcome: survives if there is no downtime. moves if it fails over to another node automatically. waits if it is
+	// unavailable until the machine returns or a user intervenes. lost if its data is lost, at least since its last
+	// backup. unknown if the cluster cannot tell.
 	Outcome string `json:"outcome"`
 	Message string `json:"message"`
-	// Remedy: the one change that closes the gap; "" if there is none.
+	// Remedy: the change that would remove this risk. Empty if there is none.
 	Remedy string `json:"remedy"`
-	// BackedUpAt: when the last successful backup of a volume started.
+	// BackedUpAt: for a volume, when its last successful backup started.
 	BackedUpAt *time.Time `json:"backed_up_at"`
-	// VerifiedAt: when a backup of it was last read back and found intact.
+	// VerifiedAt: for a volume, when a backup was last read back and found intact.
 	VerifiedAt *time.Time `json:"verified_at"`
 }

@@ -6,18 +6,18 @@ import "time"
 
 // Tenant is a tenant. Status is active or suspended.
 type Tenant struct {
-	// ID: by default made from the name.
+	// ID: derived from the name by default.
 	ID             string `json:"id,omitempty"`
 	Name           string `json:"name"`
 	IsolationLevel string `json:"isolation_level,omitempty"`
-	// Namespaces: they need not exist yet.
+	// Namespaces: the tenant's namespaces, which do not have to exist yet.
 	Namespaces []string   `json:"namespaces,omitempty"`
 	CreatedAt  *time.Time `json:"created_at,omitempty"`
-	// OwnerID: by default you.
+	// OwnerID: the user who owns the tenant. Defaults to you.
 	OwnerID        string  `json:"owner_id,omitempty"`
 	Status         string  `json:"status,omitempty"`
 	ResourceQuotas *Quotas `json:"resource_quotas,omitempty"`
-	// Defaults: for containers and volumes that ask for nothing.
+	// Defaults: the resource defaults for containers and volumes that specify none.
 	Defaults    *Defaults         `json:"defaults,omitempty"`
 	Description string            `json:"description,omitempty"`
 	Labels      map[string]string `json:"labels,omitempty"`
@@ -27,8 +27,8 @@ type Tenant struct {
 	rest string // of a newer server
 }
 
-// Defaults is part of what POST /tenants takes. What a tenant's containers and volumes get where their specs say
-// nothing. The limits are those of containers without a request and without a limit.
+// Defaults is part of what POST /tenants takes. Default resources for a tenant's containers and volumes whose specs do
+// not set them. The default limits apply only to containers that have neither a request nor a limit.
 type Defaults struct {
 	CPU         *float64 `json:"cpu,omitempty"`
 	Memory      Quantity `json:"memory,omitempty"`
@@ -39,7 +39,7 @@ type Defaults struct {
 	rest string // of a newer server
 }
 
-// TenantDetail is a tenant with its quotas, its use and its members.
+// TenantDetail is a tenant with its quotas, resource usage and members.
 type TenantDetail struct {
 	ID             string    `json:"id"`
 	Name           string    `json:"name"`
@@ -49,31 +49,31 @@ type TenantDetail struct {
 	OwnerID        string    `json:"owner_id"`
 	Status         string    `json:"status"`
 	ResourceQuotas Quotas    `json:"resource_quotas"`
-	// Defaults: what containers and volumes get that ask for nothing.
+	// Defaults: the resource defaults for containers and volumes that specify none.
 	Defaults Defaults    `json:"defaults"`
 	Usage    TenantUsage `json:"usage"`
-	// Members: user id → role in the namespaces.
+	// Members: maps each member's user ID to their role in the tenant's namespaces.
 	Members     map[string]string `json:"members"`
 	UpdatedAt   time.Time         `json:"updated_at"`
 	Description string            `json:"description"`
 	Labels      map[string]string `json:"labels"`
 }
 
-// TenantUsage is the use that the quotas are compared with, by the specs of what is in the namespaces.
+// TenantUsage is a tenant's resource usage that counts against its quotas, computed from the specs in its namespaces.
 type TenantUsage struct {
 	TenantID string `json:"tenant_id"`
 	// CPUUsage: in cores.
 	CPUUsage float64 `json:"cpu_usage"`
-	// MemoryUsage: in bytes; StorageUsage likewise.
+	// MemoryUsage: in bytes, as is StorageUsage.
 	MemoryUsage  int `json:"memory_usage"`
 	StorageUsage int `json:"storage_usage"`
-	// ContainerCount: replicas of apps, and of jobs that run or have a schedule.
+	// ContainerCount: the replicas of apps, and of jobs that are running or have a schedule.
 	ContainerCount int       `json:"container_count"`
 	ServiceCount   int       `json:"service_count"`
 	Timestamp      time.Time `json:"timestamp"`
 }
 
-// TenantUpdate is the fields to change. Of the quotas, those that are left out stay, and null lifts one.
+// TenantUpdate is the request to update a tenant. Omitted fields and quotas are unchanged, and null removes a quota.
 type TenantUpdate struct {
 	Name           string            `json:"name,omitempty"`
 	IsolationLevel string            `json:"isolation_level,omitempty"`
@@ -97,7 +97,7 @@ type TenantMessage struct {
 	Message  string `json:"message"`
 }
 
-// Member is a member. With a Password, the user is created, and belongs to the tenant.
+// Member is the request to add a member to a tenant. With a Password, a new user is created who belongs to the tenant.
 type Member struct {
 	Username string `json:"username"`
 	Role     string `json:"role,omitempty"`

@@ -10,16 +10,17 @@ type User struct {
 	Username string    `json:"username"`
 	Role     string    `json:"role"`
 	Groups   *[]string `json:"groups"`
-	// Issuer: of the login provider at which the user logs in; null for a user with a password.
+	// Issuer: the issuer of the user's single sign-on provider, or null for a user with a password.
 	Issuer string `json:"issuer"`
-	// Lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
+	// Lapse: for a single sign-on user, why their API keys and git-deployed stacks currently do not work. Null if they
+	// work.
 	Lapse     string    `json:"lapse"`
 	CreatedAt time.Time `json:"created_at"`
 	// TOTP: whether the user has enabled two-factor authentication.
 	TOTP bool `json:"totp"`
 }
 
-// NewUser is a new user.
+// NewUser is the request to create a user.
 type NewUser struct {
 	Username string `json:"username"`
 	Password string `json:"password"`

@@ -2,11 +2,11 @@
 
 package types
 
-// ParsedVariables is the variables in their order.
+// ParsedVariables is the parsed variables, in file order.
 type ParsedVariables struct {
 	Variables map[string]string `json:"variables"`
-	// Warnings: name the lines that lose a part of their text.
+	// Warnings: one message for each line whose text was partly dropped.
 	Warnings []string `json:"warnings"`
-	// Expand: the variables whose values name one of keep. Set them with Expand.
+	// Expand: the variables whose values refer to a name in keep. Set them with the Expand option.
 	Expand []string `json:"expand"`
 }

@@ -4,7 +4,8 @@ package types
 
 import "time"
 
-// VolumeDirectory is a directory of a volume. Files has at most 5,000 of Total: the directories first, then by name.
+// VolumeDirectory is a directory listing of a volume. Files has at most 5,000 of the Total entries, with directories
+// first, and then sorted by name.
 type VolumeDirectory struct {
 	Path  string       `json:"path"`
 	Files []VolumeFile `json:"files"`
@@ -15,16 +16,17 @@ type VolumeDirectory struct {
 type VolumeFile struct {
 	Name string `json:"name"`
 	Type string `json:"type"`
-	// Size: in bytes.
+	// Size: the size in bytes.
 	Size       int       `json:"size"`
 	ModifiedAt time.Time `json:"modified_at"`
-	// Version: changes with the file. An upload that names it fails if the file has changed since.
+	// Version: a value that changes whenever the file does. An upload that passes it fails if the file has changed
+	// since.
 	Version string `json:"version"`
-	// Target: of a link; links are never followed.
+	// Target: the target of a symbolic link. Links are never followed.
 	Target string `json:"target"`
 }
 
-// UploadedFile is the file after an upload. Message says whether the data from before is kept.
+// UploadedFile is the response to a file upload. Message says whether the previous data is retained.
 type UploadedFile struct {
 	File    VolumeFile `json:"file"`
 	Message string     `json:"message"`

@@ -12,62 +12,66 @@ type StoredVolume struct {
 	Type      string            `json:"type"`
 	Labels    map[string]string `json:"labels"`
 	CreatedAt time.Time         `json:"created_at"`
-	// UsedBy: the containers that mount it, without the finished ones of jobs.
+	// UsedBy: the containers that mount it, excluding finished job containers.
 	UsedBy     []string `json:"used_by"`
 	NodeID     string   `json:"node_id"`
 	Path       string   `json:"path"`
 	Server     string   `json:"server"`
 	Filesystem string   `json:"filesystem"`
-	// MountOptions: with <hidden> in place of a password.
+	// MountOptions: the mount options, with any password replaced by <hidden>.
 	MountOptions string `json:"mount_options"`
 	WithoutQuota string `json:"without_quota"`
 	ClonedFrom   string `json:"cloned_from"`
 	Snapshot     bool   `json:"snapshot"`
-	// Status: of a local volume's data: empty before it has any, present, missing if its node does not find it,
-	// unreachable while its node is offline, or unknown if its node has not reported it. Null for other types.
+	// Status: the status of a local volume's data: empty before it has any, present, missing if its node cannot find
+	// it, unreachable while its node is offline, or unknown if its node has not reported it. Null for other volume
+	// types.
 	Status string `json:"status"`
 	// Message: what to do if the data is missing, or what happens to it if its node is offline.
 	Message string `json:"message"`
-	// Copies: how many nodes are to have the data, with the writer, by the volume's own settings.
+	// Copies: the desired number of nodes with the data, including the writer, according to this volume's own settings.
 	Copies int `json:"copies"`
-	// Pooled: whether the data belongs in the storage pool although it has no further copies.
+	// Pooled: whether to keep the data in the storage pool even if the volume is not replicated.
 	Pooled bool `json:"pooled"`
-	// MaxLoss: in seconds, the greatest lag at which a replica takes over automatically.
+	// MaxLoss: the maximum replication lag, in seconds, at which a replica is promoted automatically.
 	MaxLoss float64 `json:"max_loss"`
-	// Failover: auto, or manual if a copy takes over only when a user promotes it.
+	// Failover: auto, or manual if only a user can promote a replica.
 	Failover string `json:"failover"`
-	// SyncInterval: in seconds, how often changes are to be replicated.
+	// SyncInterval: the configured replication interval, in seconds.
 	SyncInterval float64 `json:"sync_interval"`
-	// InPool: whether the data is in the storage pool of its node.
+	// InPool: whether the data is currently in the storage pool of its node.
 	InPool bool `json:"in_pool"`
-	// Replication: the copies as they are; null if the volume is to have none, and is not being moved.
+	// Replication: the current replication status. Null if the volume is not configured for replication and is not
+	// being moved.
 	Replication *Replication `json:"replication"`
-	// Recovery: null if no schedule has made a backup of it.
+	// Recovery: the best backup to recover from. Null if no schedule has backed up the volume.
 	Recovery *Recovery `json:"recovery"`
-	// AwaitsReplica: whether it gets a replica automatically once the cluster has three nodes and room.
+	// AwaitsReplica: whether it will get a replica automatically once the cluster has three nodes and enough capacity.
 	AwaitsReplica bool `json:"awaits_replica"`
-	// Progress: null once it has the storage pool and the replicas that its settings ask for.
+	// Progress: its progress towards the storage pool and the replicas that its settings require. Null once it has
+	// them.
 	Progress *ReplicationProgress `json:"progress"`
 }
 
-// Replication is the copies of a volume. Volumes that are mounted together have the same.
+// Replication is the replication status of a volume. Volumes that are mounted together share the same status.
 type Replication struct {
-	// Wanted: how many nodes are to have the data, with the writer: the most that one of the volumes asks for.
+	// Wanted: the desired number of nodes with the data, including the writer. The highest setting among the volumes
+	// applies.
 	Wanted int `json:"wanted"`
-	// Ready: how many of them are writing or Ready.
+	// Ready: how many of those nodes are writing or Ready.
 	Ready int `json:"ready"`
-	// Writer: the node whose containers use the volume; null until it has one.
+	// Writer: the node whose containers use the volume. Null until the volume has a node.
 	Writer string       `json:"writer"`
 	Copies []VolumeCopy `json:"copies"`
-	// CopiedWith: the other volumes that are copied at the same instant, and that move with this one.
+	// CopiedWith: the other volumes that are replicated at the same instant as this one, and that move with it.
 	CopiedWith []string `json:"copied_with"`
-	// MaxLoss: in seconds, the least that one of the volumes allows.
+	// MaxLoss: the acceptable data loss in seconds. The lowest setting among the volumes applies.
 	MaxLoss float64 `json:"max_loss"`
 	// Fenced: whether the writer's containers stop serving when their node is cut off.
 	Fenced bool `json:"fenced"`
-	// AutoFailover: whether a replica takes over automatically, as far as is known now.
+	// AutoFailover: whether a replica would take over automatically, as far as is currently known.
 	AutoFailover bool `json:"auto_failover"`
-	// ManualBecause: why none does.
+	// ManualBecause: why no replica would take over automatically.
 	ManualBecause   string           `json:"manual_because"`
 	Move            *OngoingMove     `json:"move"`
 	FailedMove      *FailedMove      `json:"failed_move"`
@@ -75,36 +79,39 @@ type Replication struct {
 	LastFailover    *LastFailover    `json:"last_failover"`
 }
 
-// VolumeCopy is the data of a volume on one node.
+// VolumeCopy is the copy of a volume's data on one node: either the writer's or a replica.
 type VolumeCopy struct {
 	NodeID string `json:"node_id"`
-	// Zone: null if the node has none, and for users who may not read nodes.
+	// Zone: null if the node has no zone, or the user may not read nodes.
 	Zone string `json:"zone"`
-	// Role: writer or copy.
+	// Role: writer, or copy for a replica.
 	Role string `json:"role"`
-	// State: the writer is writing, its data is missing, or without a leader it is unknown whether it is fenced. A copy
-	// is ready, late if its lag is above max_loss, damaged until it is rebuilt, syncing until it has all data of the
-	// current writer, or unknown if its node did not respond. Both are unreachable while their node is offline.
+	// State: for the writer, writing, missing if its data is gone, or unknown if there is no leader and it may be
+	// fenced. For a replica, ready, late if its lag exceeds max_loss, damaged until it is rebuilt, syncing until it has
+	// all of the current writer's data, or unknown if its node did not respond. Either role is unreachable while its
+	// node is offline.
 	State string `json:"state"`
-	// LagS: how old the copy's data is at most; null for the writer, and if the node has not said so or cannot tell.
+	// LagS: an upper bound on the age of the replica's data. Null for the writer, and if the node has not reported it
+	// or cannot determine it.
 	LagS *float64 `json:"lag_s"`
-	// DataAt: up to which time the copy has the data; null if the node has not said so.
+	// DataAt: the time up to which the replica has the data. Null if the node has not reported it.
 	DataAt *time.Time `json:"data_at"`
 }
 
-// OngoingMove is a planned move of a volume that is under way.
+// OngoingMove is a planned move of a volume that is in progress.
 type OngoingMove struct {
 	To string `json:"to"`
-	// Reason: such as move or drain; pool if the data goes into the storage pool of its own node.
+	// Reason: the cause, such as move or drain. It is pool if the data is moving into the storage pool on the same
+	// node.
 	Reason string `json:"reason"`
 	// Stage: copying while the apps run, then stopping.
 	Stage string    `json:"stage"`
 	Since time.Time `json:"since"`
-	// Message: the other operation that it waits for; empty if there is none.
+	// Message: another operation that the move is waiting for. Empty if there is none.
 	Message string `json:"message"`
 }
 
-// FailedMove is the last move of a volume, which was abandoned. To is empty if no node was found.
+// FailedMove is a volume's last move, if it was abandoned. To is empty if no target node was found.
 type FailedMove struct {
 	To      string    `json:"to"`
 	Reason  string    `json:"reason"`
@@ -112,56 +119,55 @@ type FailedMove struct {
 	At      time.Time `json:"at"`
 }
 
-// PendingFailover is a failover that has started, because the writer is lost.
+// PendingFailover is a volume failover that is in progress because the writer is lost.
 type PendingFailover struct {
 	Since time.Time `json:"since"`
-	// Ordered: whether a user has requested this promotion.
+	// Ordered: whether a user requested this promotion.
 	Ordered bool `json:"ordered"`
-	// To: the node that the user chose; null for the newest copy.
+	// To: the node that the user chose, or null for the node with the newest replica.
 	To string `json:"to"`
-	// Problem: why no copy is promoted; empty while the cluster works on it.
+	// Problem: why no replica can be promoted. Empty while the failover is making progress.
 	Problem string `json:"problem"`
 }
 
-// LastFailover is the last promotion of a copy.
+// LastFailover is the last promotion of a volume replica to writer.
 type LastFailover struct {
 	FormerNodeID string    `json:"former_node_id"`
 	NodeID       string    `json:"node_id"`
 	At           time.Time `json:"at"`
-	// DataAt: up to which time the copy had the data.
+	// DataAt: the time up to which the replica had the data.
 	DataAt time.Time `json:"data_at"`
 	// LagS: the seconds of writes that were lost if the former writer's machine died.
 	LagS float64 `json:"lag_s"`
-	// MostLostS: the same if that machine was only partitioned, and continued to serve.
+	// MostLostS: the seconds of writes that were lost if that machine was only partitioned, and continued to serve.
 	MostLostS float64 `json:"most_lost_s"`
-	// LosslessDatabases: the databases that lost no acknowledged commit. The figures apply only to other files.
+	// LosslessDatabases: the databases that lost no acknowledged commit. The loss estimates apply only to other files.
 	LosslessDatabases *[]string `json:"lossless_databases"`
-	// KeptResponses: whether all writes survived that routes with durable_responses had acknowledged.
+	// KeptResponses: whether all writes acknowledged by routes with durable_responses survived.
 	KeptResponses bool `json:"kept_responses"`
 }
 
-// Recovery is the backup that loses the least, if the volume's node is lost.
+// Recovery is the backup from which a volume could be recovered with the least data loss if its node were lost.
 type Recovery struct {
-	// Kind: archive for the WAL archive of a database, files, dump, or point for a recovery point.
+	// Kind: archive for a database's WAL archive, files, dump, or point for a recovery point.
 	Kind string `json:"kind"`
-	// Schedule: empty for the backup repository.
+	// Schedule: the name of the backup schedule. Empty for the cluster's backup repository.
 	Schedule string `json:"schedule"`
-	// DataAt: the time of its data; null for an archive that keeps up with the commits.
+	// DataAt: the time of the backup's data. Null for a WAL archive that is up to date.
 	DataAt *time.Time `json:"data_at"`
-	// Message: all of this in words, with what would be lost.
+	// Message: a human-readable summary, including what would be lost.
 	Message string `json:"message"`
 }
 
-// ReplicationProgress is part of what GET /volumes returns. What a volume waits for until it is protected as its
-// settings say.
+// ReplicationProgress is the step that a volume is waiting for before it is replicated as configured.
 type ReplicationProgress struct {
-	// Stage: moving into the storage pool, syncing a replica, preparing for short steps before and after these,
-	// starting its apps, or blocked if waiting does not help.
+	// Stage: moving into the storage pool, syncing a replica, preparing during the short steps before and after those,
+	// starting its apps, or blocked if waiting will not help.
 	Stage   string `json:"stage"`
 	Message string `json:"message"`
 }
 
-// NewVolume is a new volume.
+// NewVolume is the request to create a volume.
 type NewVolume struct {
 	Name      string            `json:"name"`
 	Namespace string            `json:"namespace,omitempty"`
@@ -175,45 +181,47 @@ type NewVolume struct {
 	Filesystem   string `json:"filesystem,omitempty"`
 	MountOptions string `json:"mount_options,omitempty"`
 	WithoutQuota string `json:"without_quota,omitempty"`
-	// Copies: how many nodes have the data of a local volume, with the writer; by default volumes.copies.
+	// Copies: the number of nodes that hold a local volume's data, including the writer. Defaults to the setting
+	// volumes.copies.
 	Copies *int `json:"copies,omitempty"`
-	// Pooled: whether the data belongs in the storage pool although it has no further copies.
+	// Pooled: whether to keep the data in the storage pool even if the volume is not replicated.
 	Pooled *bool `json:"pooled,omitempty"`
-	// MaxLoss: the greatest lag at which a copy takes over by itself.
+	// MaxLoss: the maximum replication lag at which a replica is promoted automatically.
 	MaxLoss Quantity `json:"max_loss,omitempty"`
-	// Failover: manual if a copy takes over only when a user promotes it.
+	// Failover: manual disables automatic failover, so that only a user can promote a replica.
 	Failover string `json:"failover,omitempty"`
 	// SyncInterval: how often changes are replicated, from 2 s (the default) to half of MaxLoss.
 	SyncInterval Quantity `json:"sync_interval,omitempty"`
 }
 
-// VolumeChange is the changes to a local volume. Fields that are left out stay as they are.
+// VolumeChange is the request to update a local volume. Omitted fields are unchanged.
 type VolumeChange struct {
-	// Copies: how many nodes have the data, with the writer. Copies beyond the number are deleted.
+	// Copies: the number of nodes that hold the data, including the writer. Surplus replicas are deleted.
 	Copies *int `json:"copies,omitempty"`
-	// Pooled: whether the data belongs in the storage pool although it has no further copies.
+	// Pooled: whether to keep the data in the storage pool even if the volume is not replicated.
 	Pooled *bool `json:"pooled,omitempty"`
-	// MaxLoss: the greatest lag at which a copy takes over by itself.
+	// MaxLoss: the maximum replication lag at which a replica is promoted automatically.
 	MaxLoss Quantity `json:"max_loss,omitempty"`
-	// Failover: manual if a copy takes over only when a user promotes it.
+	// Failover: manual disables automatic failover, so that only a user can promote a replica.
 	Failover string `json:"failover,omitempty"`
-	// Size: the limit of a volume that is in the storage pool or has no node yet; 0 for none.
+	// Size: the size limit, or 0 for none. Applies to a volume that is in the storage pool or has no node yet.
 	Size Quantity `json:"size,omitempty"`
 	// SyncInterval: how often changes are replicated, from 2 s (the default) to half of MaxLoss.
 	SyncInterval Quantity `json:"sync_interval,omitempty"`
 }
 
-// Promotion is a request to promote a replica. replication of the volume shows its progress and its result.
+// Promotion is the response to promoting a volume replica. The volume's replication field shows the progress and
+// result.
 type Promotion struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
-	// FormerNodeID: the writer that is replaced.
+	// FormerNodeID: the writer node that is being replaced.
 	FormerNodeID string `json:"former_node_id"`
-	// Copies: as they were before the request.
+	// Copies: the volume's replicas before the request.
 	Copies []VolumeCopy `json:"copies"`
-	// Loss: what the promotion loses, in words.
+	// Loss: a description of the data that the promotion loses.
 	Loss string `json:"loss"`
-	// Warnings: what must be checked first.
+	// Warnings: things to check before promoting.
 	Warnings []string `json:"warnings"`
 	Message  string   `json:"message"`
 }
@@ -228,7 +236,7 @@ type VolumeUsage struct {
 	Timestamp time.Time `json:"timestamp"`
 }
 
-// VolumeData is the data of a volume after it was replaced, copied or moved.
+// VolumeData is the location and size of a volume's data after it was replaced, copied or moved.
 type VolumeData struct {
 	Name     string    `json:"name"`
 	NodeID   string    `json:"node_id"`
@@ -238,123 +246,128 @@ type VolumeData struct {
 	Warnings *[]string `json:"warnings"`
 }
 
-// SyncReport is returned by PUT /volumes/{volume_name}/sync. What a sync does with the files of a volume, by their
-// relative paths. With conflicts it does nothing.
+// SyncReport is the changes that a folder sync makes to a volume, by relative path. Any conflict prevents all changes.
 type SyncReport struct {
-	// Copied: the edits of the folder.
+	// Copied: the folder's edits that are applied to the volume.
 	Copied []string `json:"copied"`
-	// Removed: the edits of the folder.
+	// Removed: the folder's edits that are applied to the volume.
 	Removed []string `json:"removed"`
-	// Conflicts: the files that differ, and that containers may have changed.
+	// Conflicts: the files that differ and that containers may have changed.
 	Conflicts []string `json:"conflicts"`
-	// Left: the files that the folder no longer has, and that stay in the volume.
+	// Left: the files that were deleted from the folder but stay in the volume.
 	Left []string `json:"left"`
-	// Complete: whether the lists have all paths. Each is cut at 1 MiB.
+	// Complete: whether the lists include all paths. Each list is truncated at 1 MiB.
 	Complete bool `json:"complete"`
 	// UpToDate: whether a sync would change, record and skip nothing.
 	UpToDate bool `json:"up_to_date"`
-	// Kept: what has become of the files that were replaced or skipped; "" if there were none.
+	// Kept: a message saying what happened to replaced or skipped files; "" if there were none.
 	Kept string `json:"kept"`
-	// SkippedDatabases: the databases that stay as they are. They are no conflicts. At most 100 are listed.
+	// SkippedDatabases: the databases that are left unchanged. They do not count as conflicts. At most 100 are listed.
 	SkippedDatabases []FolderDatabase `json:"skipped_databases"`
-	// ReplacedDatabases: those that overwrite names. Their writers are stopped first.
+	// ReplacedDatabases: the databases that overwrite names. Their writers are stopped first.
 	ReplacedDatabases []FolderDatabase `json:"replaced_databases"`
 }
 
-// FolderDatabase is a database in a volume that containers have written to, and that differs in the folder.
+// FolderDatabase is a database in a volume that containers have written to, and whose files differ in the client's
+// folder.
 type FolderDatabase struct {
-	// Path: its main file or its directory; "" is the whole folder.
+	// Path: the database's main file or directory; "" means the whole folder.
 	Path string `json:"path"`
 	// Kind: its format, such as SQLite.
 	Kind string `json:"kind"`
-	// Files: the first ten of the files that the folder has added, changed or lost.
+	// Files: up to ten of the files that were added, changed or deleted in the folder.
 	Files []string `json:"files"`
 }
 
-// StoredSource is the scheduled backup from which a volume is restored.
+// StoredSource is the request to restore a volume from a scheduled backup.
 type StoredSource struct {
 	Schedule string `json:"schedule"`
-	// Backup: the name of a stored backup, by default the newest.
+	// Backup: the name of a stored backup. Defaults to the newest.
 	Backup string `json:"backup,omitempty"`
 	Node   string `json:"node,omitempty"`
-	// RequireUndo: whether a dump is refused if the present data cannot be kept. By default the answer only says so.
+	// RequireUndo: whether to refuse to load a dump if the current data cannot be retained for undo. By default, the
+	// response only warns about that.
 	RequireUndo *bool `json:"require_undo,omitempty"`
 }
 
-// Replacement is returned by GET /volumes/{volume_name}/replacement. What an operation would do to the data of a
-// volume.
+// Replacement is a preview of how a restore, rollback, reset or undo would affect a volume's data.
 type Replacement struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
-	// Source: the name of the backup or the snapshot, or the id of the kept copy, that the operation uses.
+	// Source: the name of the backup or snapshot, or the ID of the retained copy, that the operation would use.
 	Source string `json:"source"`
 	// DataAt: the time of the data in Source.
 	DataAt *time.Time `json:"data_at"`
-	// LosesData: whether the volume has data, which the operation replaces.
+	// LosesData: whether the volume has data that the operation would replace.
 	LosesData bool `json:"loses_data"`
-	// IsKept: whether that data is kept.
+	// IsKept: whether the replaced data would be retained.
 	IsKept bool `json:"is_kept"`
-	// Message: all of this in sentences.
+	// Message: a human-readable summary of these fields.
 	Message string `json:"message"`
 }
 
-// KeptCopy is a copy of a volume's data that is not in use, and that stays until a user restores or deletes it, or it
-// expires.
+// KeptCopy is a retained copy of a volume's data that is no longer in use. It is kept until a user restores or deletes
+// it, or until it expires.
 type KeptCopy struct {
 	ID string `json:"id"`
-	// Volume: the volume that had the data. It may no longer exist.
+	// Volume: the volume that the data belonged to. It may no longer exist.
 	Volume    string `json:"volume"`
 	Namespace string `json:"namespace"`
 	NodeID    string `json:"node_id"`
 	// Status: present, or unreachable while the node is offline or has not reported the copy.
 	Status string `json:"status"`
-	// Reason: why the copy is not in use.
+	// Reason: why the copy is no longer in use.
 	Reason string `json:"reason"`
-	// Bytes: the size of its files; null until the node has measured it.
+	// Bytes: the size of its files. Null until the node has measured it.
 	Bytes *int `json:"bytes"`
 	Files *int `json:"files"`
-	// ChangedAt: the time of the newest change in it.
+	// ChangedAt: the time of its most recent change.
 	ChangedAt *time.Time `json:"changed_at"`
 	KeptAt    time.Time  `json:"kept_at"`
-	// ExpiresAt: when the copy is deleted at the latest; null unless it is for an undo, or was fully replicated.
+	// ExpiresAt: the latest time at which the copy is deleted. Null unless it is kept for an undo, or was fully
+	// replicated.
 	ExpiresAt *time.Time `json:"expires_at"`
 	// IsUndo: whether POST /volumes/{volume_name}/undo restores this copy.
 	IsUndo bool `json:"is_undo"`
-	// IsPartial: whether it has only the files that a deploy or its undo changed. Only an undo can restore it.
+	// IsPartial: whether it has only the files that a deploy, or the undo of one, changed. Only an undo can restore
+	// such a copy.
 	IsPartial bool `json:"is_partial"`
-	// Unreplicated: null unless the copy is from a failover, and its node has compared it.
+	// Unreplicated: the changes that were lost in a failover. Null unless the copy is from a failover and its node has
+	// compared the files.
 	Unreplicated *UnreplicatedCounts `json:"unreplicated"`
 }
 
-// UnreplicatedCounts is the numbers of files whose last change did not reach the replica that took over.
+// UnreplicatedCounts is the numbers of files whose last change had not reached the replica that was promoted in a
+// failover.
 type UnreplicatedCounts struct {
-	// Missing: files that only the kept copy has.
+	// Missing: files that exist only in the retained copy.
 	Missing  int `json:"missing"`
 	Modified int `json:"modified"`
 	Deleted  int `json:"deleted"`
 }
 
-// KeptFileList is returned by GET /kept-copies/{copy_id}/files. Files has at most 5,000 of Total: the recoverable ones
-// first, then by path.
+// KeptFileList is the unreplicated changes in a kept copy.
 type KeptFileList struct {
+	// Files: at most 5,000 changes, the recoverable ones first, then sorted by path.
 	Files []KeptFile `json:"files"`
-	Total int        `json:"total"`
+	// Total: the total number of changes.
+	Total int `json:"total"`
 }
 
-// KeptFile is a file, link or empty directory whose last change did not reach the replica that took over.
+// KeptFile is a file, link or empty directory whose last change was not replicated before a failover.
 type KeptFile struct {
 	Path string `json:"path"`
-	// Change: missing if only the kept copy has it, modified if the copy has another version, or deleted.
+	// Change: missing if only the kept copy has it, modified if the copy has a different version, or deleted.
 	Change     string    `json:"change"`
 	Bytes      int       `json:"bytes"`
 	ModifiedAt time.Time `json:"modified_at"`
-	// Recoverable: whether it is missing, and neither a part of a database nor a lock file.
+	// Recoverable: whether it can be copied back: it is missing, and is neither part of a database nor a lock file.
 	Recoverable bool `json:"recoverable"`
 }
 
-// RecoveredFiles is returned by POST /kept-copies/{copy_id}/recover. Recovered is the number of files that the volume
-// has again.
+// RecoveredFiles is the result of recovering files from a kept copy.
 type RecoveredFiles struct {
+	// Recovered: the number of files that were copied back into the volume.
 	Recovered int    `json:"recovered"`
 	Message   string `json:"message"`
 }
