@@ -145,11 +145,17 @@ def _describe_error(status: int, schema_of: Mapping[Any, Any]) -> dict[str, Any]
     }
 
 
+def _summarize(route: Route[Any]) -> str:
+    """Return the first sentence of the handler's docstring, without its period."""
+    paragraph = (inspect.getdoc(route.handler) or "").partition("\n\n")[0]
+    return " ".join(paragraph.split()).partition(". ")[0].removesuffix(".")
+
+
 def _describe_operation(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     noun = route.handler.__module__.rpartition(".")[2]
     operation: dict[str, Any] = {
         "operationId": f"{noun}.{route.handler.__name__}",
-        "summary": route.handler.__name__.replace("_", " ").capitalize(),
+        "summary": _summarize(route),
         "tags": [noun],
         "parameters": [*_path_parameters(route), *_query_parameters(route), *_header_parameters(route)],
         "responses": {

@@ -32,6 +32,11 @@ def refs(value: Any) -> list[str]:
     return []
 
 
+def test_every_operation_has_a_summary_of_one_short_sentence() -> None:
+    summaries = [operation["summary"] for item in DOCUMENT["paths"].values() for operation in item.values()]
+    assert [each for each in summaries if not re.fullmatch(r"[A-Z][a-z]+ .{2,110}[^.]", each)] == []
+
+
 def test_every_route_is_documented_and_every_reference_resolves() -> None:
     operations = {(m.upper(), path) for path, item in DOCUMENT["paths"].items() for m in item}
     assert operations == {(route.method, route.path) for route in ROUTES}
