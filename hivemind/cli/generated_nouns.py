@@ -6,7 +6,7 @@ from __future__ import annotations
 from hivemind.cli.templates.generated_groups import CrudResourceType
 
 PLAIN_NOUNS = (
-    PlainNoun(
+    CrudResourceType(
         command="alert-receiver",
         about="Send alerts to webhooks, chat services, e-mail and Alertmanager.",
         one="an alert receiver",
@@ -27,7 +27,7 @@ PLAIN_NOUNS = (
             "HEARTBEAT": "heartbeat.secret",
         },
     ),
-    PlainNoun(
+    CrudResourceType(
         command="silence",
         about="Manage silences, which mute alert notifications for some time.",
         one="a silence",
@@ -36,7 +36,7 @@ PLAIN_NOUNS = (
         key="silences",
         columns={"NAME": "name", "KIND": "kind", "SUBJECT": "subject", "UNTIL": "until", "REASON": "reason"},
     ),
-    PlainNoun(
+    CrudResourceType(
         command="network-policy",
         about="Manage network policies, which restrict container traffic.",
         one="a network policy",
@@ -51,7 +51,7 @@ PLAIN_NOUNS = (
             "CONTAINERS": "containers.count",
         },
     ),
-    PlainNoun(
+    CrudResourceType(
         command="security-policy",
         about="Manage security policies, which restrict the images that may run.",
         one="a security policy",
@@ -67,7 +67,7 @@ PLAIN_NOUNS = (
             "ENFORCED": "enforce",
         },
     ),
-    PlainNoun(
+    CrudResourceType(
         command="cloud-provider",
         about="Configure cloud providers, where the cluster creates machines.",
         one="a cloud provider",
@@ -76,7 +76,7 @@ PLAIN_NOUNS = (
         key="providers",
         columns={"NAME": "name", "TYPE": "provider_type", "REGION": "region", "SECRET": "secret", "PROJECT": "project"},
     ),
-    PlainNoun(
+    CrudResourceType(
         command="login-provider",
         about="Manage OpenID Connect providers for single sign-on (SSO).",
         one="a login provider",

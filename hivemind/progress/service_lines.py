@@ -105,7 +105,7 @@ class ServiceLines:
 
     def _print_news(self, line: StatusLine) -> None:
         """Print the clauses of a line that are new. Of its numbers, only that of the ready replicas counts."""
-        printed, news = self._printed.setdefault(line.name, set()), []
+        printed, news = self._printed.setdefault(line.name, set()), list[str]()
         # If a crash makes the deploy fail, the final report has the exit code.
         for clause in _EXIT.sub("crashed", line.text).split("; "):
             key = "watching" if clause.startswith("watching ") else _NUMBER.sub(r"\1", clause)

@@ -32,4 +32,4 @@ def _entry(noun: CrudResource) -> str:
         "key": noun.listing.key,
         "columns": dict(noun.columns),
     }
-    return f"PlainNoun({', '.join(f'{name}={value!r}' for name, value in fields.items())}),\n"
+    return f"CrudResourceType({', '.join(f'{name}={value!r}' for name, value in fields.items())}),\n"
