@@ -139,8 +139,9 @@ class CatchUp:
             failure = await self._ask_leader(self._confirmed, max(TIMEOUT_S, deadline_s - trio.current_time()))
 
     async def find_newer(self, state: State) -> State | None:
-        """Catch up before a request is rejected on the basis of `state`. Return the newer state, or None if
-        unchanged.
+        """Catch up before a request is rejected on the basis of `state`.
+
+        Return the newer state, or None if unchanged.
         """
         if self.may_lag:
             now_s = trio.current_time()
@@ -152,8 +153,9 @@ class CatchUp:
 
     @property
     def may_lag(self) -> bool:
-        """Whether the local state may lag. False only if this node believes it leads and has applied all its
-        commits.
+        """Whether the local state may lag.
+
+        False only if this node believes it leads and has applied all its commits.
         """
         return self._cluster.leader_id != self._cluster.node_id or self._cluster.is_behind
 

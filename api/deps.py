@@ -1,5 +1,6 @@
-"""The API's dependencies on the rest of the daemon. `hivemind/node/components/api_deps.py` provides them; tests use
-fakes.
+"""The API's dependencies on the rest of the daemon.
+
+`hivemind/node/components/api_deps.py` provides them; tests use fakes.
 
 Reads use the node's replica of the cluster state, and changes go through the Raft proposer. Data that only one node
 has, such as logs and images, is fetched through `Nodes`.
@@ -94,8 +95,9 @@ class ClusterView(Protocol):
         ...
 
     def explain_quorum_loss(self) -> str:
-        """Describe which voters are unreachable and how to recover; "" if this node has a leader or reaches a
-        majority.
+        """Describe which voters are unreachable and how to recover.
+
+        Return "" if this node has a leader or reaches a majority.
         """
         ...
 

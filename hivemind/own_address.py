@@ -70,8 +70,9 @@ def _is_physical_interface(interface: Path) -> bool:
 
 
 async def await_network(bind: str, before: str) -> None:
-    """Wait up to `_NETWORK_TIMEOUT_S` for the machine to get a non-loopback address. `before` is the node's previous
-    address.
+    """Wait up to `_NETWORK_TIMEOUT_S` for the machine to get a non-loopback address.
+
+    `before` is the node's previous address.
 
     Services may start before the network is up: Debian's installer configures `allow-hotplug`, with which ifupdown does
     not wait for DHCP. If the node advertised its loopback address, the other nodes could not reach it.

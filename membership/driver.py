@@ -166,7 +166,9 @@ class Membership:
         return self._swim.round_trips.get(name)
 
     def changes(self, *, vitals: bool = True) -> AbstractAsyncContextManager[Subscription]:
-        """Subscribe to changes: `async with membership.changes() as changes: async for change in changes: …`
+        """Subscribe to membership changes.
+
+        Usage: `async with membership.changes() as changes: async for change in changes: …`
 
         The changes begin when the context is entered. A slow subscriber only gets the latest change to each member. If
         `vitals` is false, `VitalsChanged` is not delivered; in a large cluster, nearly all changes are of that type.

@@ -163,7 +163,7 @@ class MemberRecord(Struct, frozen=True, array_like=True):
 
     @staticmethod
     def of(member: Member) -> MemberRecord:
-        """The record of `member`."""
+        """Build the record of `member`."""
         return MemberRecord(
             member.name,
             member.address,

@@ -100,8 +100,9 @@ class Identity(Struct, frozen=True, kw_only=True):
 
     @property
     def without_run(self) -> Identity:
-        """This identity without its pipeline run scope. The user's own permissions decide whether builds are
-        confined.
+        """This identity without its pipeline run scope.
+
+        The user's own permissions decide whether builds are confined.
         """
         return self if self.run is None else replace(self, run=None)
 
@@ -179,8 +180,9 @@ class Identity(Struct, frozen=True, kw_only=True):
             raise self._denied(need, "everywhere" if namespace is None else f"in namespace/{namespace}")
 
     def require_enrolled(self, operation: str = "") -> None:
-        """Raise PermissionDenied if the user lacks a required second factor, unless `operation` is part of its
-        setup.
+        """Raise PermissionDenied if the user lacks a required second factor.
+
+        Operations that set up the second factor are exempt.
         """
         if self.must_enrol and operation not in ENROLMENT_OPERATIONS:
             raise PermissionDenied(

@@ -146,8 +146,9 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
         return replace(self, apps=changed(self.apps), jobs=changed(self.jobs), policies=changed(self.policies))
 
     def label_contents(self, labels: Mapping[str, str]) -> DesiredObjects:
-        """Return a copy with `labels` on all secrets and configs. They take effect only on those that a deploy
-        creates.
+        """Return a copy with `labels` on all secrets and configs.
+
+        They take effect only on those that a deploy creates.
         """
 
         def changed(rows: Mapping[str, ComposeContent]) -> dict[str, ComposeContent]:

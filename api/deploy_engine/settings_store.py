@@ -127,8 +127,9 @@ class SettingsStore:
         return encode_settings(replace(settings, variables=variables, variables_secret=None))
 
     def encode_change(self, settings: StackSettings) -> bytes | None:
-        """Encode `settings` like `encode`, or return None if they are unchanged. Raises `InvalidRequest` if too
-        large.
+        """Encode `settings` like `encode`, or return None if they are unchanged.
+
+        Raises `InvalidRequest` if too large.
         """
         data = self.encode(settings)
         if self._state.feature_level >= ONE_VARIABLE_STORE:

@@ -620,8 +620,9 @@ class Call:
     async def make_page(
         self, sources: Sequence[S], show: Callable[[S], Struct], request: lists.ListRequest
     ) -> Response:
-        """Return a page like `paginate`, but without permission filtering: the client must be allowed to see all
-        `sources`.
+        """Return a page like `paginate`, but without filtering by permission.
+
+        The client must be allowed to see all `sources`.
         """
         listing, total = self._listing, len(sources)
         if request.is_unfiltered_and_unsorted:
@@ -642,8 +643,9 @@ class Call:
 
 
 def refuse_problems(problems: Iterable[tuple[str, str]]) -> None:
-    """Raise `InvalidRequest` if there are any `problems`. Each is a field's path and a description of what is
-    expected.
+    """Raise `InvalidRequest` if there are any `problems`.
+
+    Each is a field's path and a description of what is expected.
     """
     lines = [f"{path}: {expected}" for path, expected in problems]
     if lines:

@@ -158,8 +158,9 @@ def make_crud_routes(
     def route(
         method: str, verb: str, handler: Callable[[Call], Awaitable[Response]], text: str, **more: Any
     ) -> Route[Call]:
-        """Build a route, setting the handler's module and docstring, from which OpenAPI and the clients are
-        generated.
+        """Build a route, and set its handler's module and docstring.
+
+        The OpenAPI document and the clients are generated from these two.
         """
         handler.__module__, handler.__doc__ = f"api.routes.{noun.plural}", text
         return Route(method=method, access=changes, permission=f"{resource}:{verb}", handler=handler, **more)

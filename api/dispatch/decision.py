@@ -52,8 +52,9 @@ class Decision(Struct):
             self.premises[table, key] = make_premise(state, table, key)
 
     def bind(self, origin: Origin, feature_level: int) -> Origin:
-        """Return `origin` with the premises attached. Below feature level 8, an entry can guard only one existing
-        row.
+        """Return `origin` with the premises attached.
+
+        Below feature level 8, an entry can guard only one existing row.
         """
         if not self.premises:
             return origin

@@ -117,8 +117,9 @@ class Dispatcher(Struct, frozen=True):
                 return await self._dispatch_once(request, caller, route, path, free=free)
 
     async def _prepare_write(self, request: Request, route: Route[Call], address: str) -> None:
-        """Confirm that the local state is current before a write uses it, even to authenticate. Raises
-        `Unavailable`.
+        """Confirm that the local state is current before a write uses it, even to authenticate.
+
+        Raises `Unavailable`.
         """
         if route.name in LEADERLESS_ROUTES:
             await self.services.catch_up.prepare_leaderless()
@@ -289,8 +290,9 @@ class Dispatcher(Struct, frozen=True):
         return known
 
     async def _confirm(self) -> None:
-        """Wait until the local state is current. Raises `Unavailable` if no leader confirms it within
-        `leader_wait_s`.
+        """Wait until the local state is current.
+
+        Raises `Unavailable` if no leader confirms it within `leader_wait_s`.
         """
         deps = self.services.deps
         deadline_s = trio.current_time() + deps.settings.leader_wait_s

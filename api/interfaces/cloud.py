@@ -37,8 +37,9 @@ class CloudGateway(Protocol):
     async def change_power(self, provider: str, instance_id: str, change: PowerChange) -> None: ...
 
     async def types(self, provider: str, *, needs_prices: bool = False) -> OfferedTypes:
-        """List the provider's instance types. With `needs_prices`, the call may take longer in order to include
-        prices.
+        """List the provider's instance types.
+
+        With `needs_prices`, the call may take longer in order to include prices.
         """
         ...
 

@@ -28,8 +28,9 @@ class DatabaseStatusFetcher:
         return bool(self._wanted)
 
     def read(self, node_id: str, app: str) -> ServerStatus | None:
-        """Mark a server's status as needed, and return it; None if the node has not responded or runs no such
-        server.
+        """Mark a database server's status as needed, and return the status.
+
+        Return None if the node has not responded or runs no such server.
         """
         self._wanted.setdefault(node_id, {})[app] = None
         return self._answers.get((node_id, app))

@@ -182,8 +182,9 @@ class NameResolver(Struct, frozen=True):
 
     @property
     def _fallback_namespace(self) -> str:
-        """The namespace to assume for a missing row if the client names none: one where it may perform the
-        operation.
+        """The namespace to assume for a missing row if the client names none.
+
+        It is a namespace in which the client may perform the operation.
         """
         allowed = self.identity.reach(self.need).namespaces or {DEFAULT}
         return DEFAULT if DEFAULT in allowed else min(allowed)

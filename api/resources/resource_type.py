@@ -173,8 +173,9 @@ class ResourceType(Struct, frozen=True, kw_only=True):
         return self.hide_values(context, key, (self.detail or self.item)(context, key))
 
     def hide_values(self, context: ReadContext, key: str, details: T) -> T:
-        """Return `details` without the values of environment variables, unless the client may see those of row
-        `key`.
+        """Return `details` without the values of environment variables.
+
+        The values are kept if the client may see those of the row `key`.
         """
         need = self.env_need
         if need is None or context.identity.reach(need).holds(find_namespace(context.state, self.table, key)):

@@ -103,7 +103,7 @@ def _merge_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
 def _require_all_permissions(call: Call) -> None:
     """Require every permission, since the repository's passphrase exposes all the cluster's data, secrets and keys.
 
-    Also raises Conflict if the cluster is only a rehearsal of a recovery.
+    Also raises Conflict if the cluster is only a dry run of a recovery.
     """
     for need in call.services.table.needs:
         call.identity.authorise_in(need, None)

@@ -130,8 +130,9 @@ def _differs_only_by_bom(call: Call, passphrase: str, sealed: bytes | None) -> b
 
 
 def _spec(call: Call, body: ScheduleBody, known: BackupSpec | None = None) -> BackupSpec:
-    """Build and validate a backup spec, keeping omitted secrets from `known`. Raises InvalidRequest,
-    PermissionDenied.
+    """Build and validate a backup spec, keeping omitted secrets from `known`.
+
+    Raises InvalidRequest or PermissionDenied.
     """
     passphrase = None if known is None else known.passphrase_sealed
     if body.passphrase is not None and not _differs_only_by_bom(call, body.passphrase, passphrase):

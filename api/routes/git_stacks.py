@@ -210,8 +210,9 @@ def _require_level(state: State) -> None:
 
 
 def _require_pipeline(call: Call) -> Pipeline:
-    """Return the pipeline of the stack that the path names. Raises NotFound if it is missing or hidden from the
-    user.
+    """Return the pipeline of the stack that the path names.
+
+    Raises NotFound if it is missing or hidden from the user.
     """
     name = call.path["stack_name"]
     pipeline = find_stack_pipeline(call.state, name)

@@ -91,8 +91,9 @@ async def begin_totp(call: Call) -> Response:
 
 
 async def confirm_totp(call: Call) -> Response:
-    """Enable two-factor authentication by confirming a first code. Your other sessions end; your API keys stay
-    valid.
+    """Enable two-factor authentication by confirming a first code.
+
+    Your other sessions end; your API keys stay valid.
     """
     body, identity = await call.decode_body(TotpCodeBody), call.identity
     factor = call.state.second_factors.get(identity.user_id)

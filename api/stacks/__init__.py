@@ -4,13 +4,10 @@ A stack is a set of apps, volumes, secrets and configs in one namespace. `api/fo
 `api/deploy_engine` plans and commits the resulting changes.
 
 adoption/               adoption of a running docker compose project as a stack, with its data
-catalog/                the app catalog: Coolify and Dokploy templates, read as compose projects and deployed as
-                        ordinary stacks
-settings/               stack settings: the variables, domains and service fields that users set outside the stack's
-                        files
+catalog/                the app catalog: deploys Coolify and Dokploy templates as ordinary stacks
+settings/               the variables, domains and service fields that users set outside a stack's files
 build_references.py     substitutes the values of a stack's secret variables into an image build request
-build_secret_values.py  extra values for build secrets: passwords of a stack's added databases, and a digest for the
-                        build cache
+build_secret_values.py  supplies builds with the passwords of added databases, and a digest for the build cache
 build_settings.py       validates a change to a stack's build settings, and tells the user when it will take effect
 deploy_steps.py         the steps of an atomic stack deploy that run after its submission: start, finish and roll back
 deploying.py            deploys a compose project as a stack

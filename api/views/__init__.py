@@ -34,15 +34,15 @@ fields.py          copies the fields that two Structs have in common
 health_counts.py   the numbers of healthy and unhealthy nodes, containers and services
 lazy_mapping.py    a lazy mapping that computes values on access
 findings.py        the findings about a container
-slow_start.py      how long a replica's closed port is awaited, and what to do meanwhile
+slow_start.py      how long to wait for a replica's port to open, and advice for the meantime
 port_warnings.py   the warning about a service `web` that does not listen on its port
 guard_warnings.py  warnings about workloads whose guards a node without the overlay cannot enforce
 failure_impact.py  what stops if a node fails
-stack_drift.py     what a stack lacks of its commit and settings, and its manual changes
+stack_drift.py     a stack's unapplied commit and settings, and its manual changes
 stack_cause.py     the root cause of a failed deploy, its effect on the site, and the next step
 stack_topology.py  the domains, services, databases and volumes of a stack, and their connections
 writable_layer_data.py  the data that a stack's services have outside their volumes, and how to keep it
-stack_history.py   the entries of a stack's history; stack_summary.py: its one status
+stack_history.py   the entries of a stack's history; stack_summary.py: its overall status
 restore.py         the restores of stacks
 restore_test.py    the restore tests of stacks
 """

@@ -90,15 +90,15 @@ class StackItem(Struct, frozen=True, kw_only=True):
 
 
 class StackDetail(StackItem, frozen=True, kw_only=True):
-    """A stack with its apps, by name.
+    """The details of a stack, with its apps in order of name.
 
     Attributes:
         can_revert: whether its last deploy can be rolled back.
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
         jobs: its jobs, such as the services with a schedule.
-        durable_responses: whether their guarantee holds now; null if no route has the option.
-        unapplied: the commit, domains and settings that were asked for, and that its services lack.
+        durable_responses: whether the guarantee of durable responses holds now; null if no route has the option.
+        unapplied: the commit, domains and settings that were requested, but are not applied to its services.
         manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
         topology: the dependencies, volumes and nodes of its apps and jobs.
         data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.
@@ -213,7 +213,7 @@ def _decide_status(
 class StackView:
     """Computes each field of `StackDetail` on first use, so that a list pays only for the fields that it returns.
 
-    `shows_variables`: whether the reader may see the names of the stack's variables. `shows_logs`: likewise its logs.
+    `shows_variables` and `shows_logs` say whether the client may see the names of the stack's variables, and its logs.
     """
 
     def __init__(

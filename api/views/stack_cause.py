@@ -1,4 +1,4 @@
-"""The root cause of a failed deploy or build, its effect on the site, and the next step."""
+"""API views of a stack's failed deploy or build: its root cause, its effect on the site, and the next step."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ _CONSEQUENCES = (
 
 
 class StackNextStep(Struct, frozen=True, kw_only=True):
-    """What to do about a failure.
+    """The recommended next step after a failure.
 
     Attributes:
         kind: the action that a user interface can offer.
@@ -91,7 +91,7 @@ class StackNextStep(Struct, frozen=True, kw_only=True):
 
 
 class StackFailureCause(Struct, frozen=True, kw_only=True):
-    """The first failure of a deploy or build.
+    """The root cause of a failed deploy or build, which is its first failure.
 
     Attributes:
         entry: the ID of its history entry. `deploy` is null for a build that has submitted no deploy.
@@ -103,7 +103,7 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
         site: whether the domains and published ports are served now; `none` if the stack has none. It is null if a
             later deploy has followed, or if a service is down after the rollback.
         outcome: the effect on the stack and its site, in words.
-        alerts: the IDs of the raised alerts that follow from this failure.
+        alerts: the IDs of the raised alerts that this failure has caused.
     """
 
     entry: str
@@ -124,7 +124,7 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
 
 
 class AlertCause(Struct, frozen=True, kw_only=True):
-    """The failed deploy or build from which an alert follows. `entry` is its ID in the stack's history."""
+    """The failed deploy or build that caused an alert. `entry` is its ID in the stack's history."""
 
     stack: str
     entry: str
@@ -152,7 +152,7 @@ def describe_deploy_cause(state: State, row: StackDeploy, *, shows_logs: bool) -
 
 
 def find_alert_cause(state: State, alert: Alert) -> AlertCause | None:
-    """Return the failed deploy or build that an alert only repeats; None for other alerts."""
+    """Return the failed deploy or build that caused an alert, or None if the alert has no such cause."""
     stack = find_resource_namespace(state, alert.resource) if alert.topic[0] in _CONSEQUENCES else None
     entry = None if stack is None else _find_present_failure(state, stack)
     cause = None if entry is None else explain_entry(state, entry)
@@ -163,7 +163,10 @@ def find_alert_cause(state: State, alert: Alert) -> AlertCause | None:
 
 
 def is_overtaken(state: State, stack: str, entry: Entry) -> bool:
-    """Return whether a deploy was rolled back and a service is down now, which that deploy does not explain."""
+    """Return whether a newer problem has superseded the failure of `entry`.
+
+    That is the case if the deploy was rolled back and a service is down now, which that deploy does not explain.
+    """
     apps = (state.apps[key] for key in state.get_members(lookups.APPS_BY_STACK, stack))
     is_undone = entry.row.status is StackDeployStatus.ROLLED_BACK
     return is_undone and any(app_item(state, app).status == "failed" for app in apps)
@@ -212,7 +215,10 @@ def _describe_effect(row: StackDeploy | None) -> str:
 
 
 def _list_discarded_variables(row: StackDeploy | None) -> list[str]:
-    """Return the variables of a deploy that changed nothing else and was rolled back, such as ``MODE of web``."""
+    """Return the variables that a rolled-back deploy tried to change, such as ``MODE of web``.
+
+    The list is empty if the deploy also changed anything else.
+    """
     names = row.source.settings if row is not None and row.status is StackDeployStatus.ROLLED_BACK else ()
     is_all = all(each.startswith("variable ") for each in names)
     return [each.removeprefix("variable ") for each in names] if is_all else []
@@ -275,7 +281,10 @@ def _choose_step(
 
 
 def _advise_after_rollback(stack: str, cause: RootCause) -> StackNextStep:
-    """The previous version has failed, too, probably because the new one has migrated the data."""
+    """Return the next step for a stack whose previous version has failed too, after a rollback.
+
+    The probable cause is that the new version has migrated the data.
+    """
     if "--with-data" in cause.advice:
         summary = "If the data was migrated, roll back with the data. Otherwise, fix the cause and deploy again."
         return StackNextStep(kind="roll_back_with_data", text=cause.advice, summary=summary)
@@ -290,7 +299,7 @@ def _advise_after_rollback(stack: str, cause: RootCause) -> StackNextStep:
 def advise_from_logs(state: State, stack: str, failure: DeployFailure) -> StackNextStep | None:
     """Return the next step if the logs show that a service lacks a database, or cannot connect to an added one."""
     for replica in failure.replicas:
-        # The replica may be that of a migration for which the failed service waits. Its row may be gone.
+        # The replica may belong to a migration that the failed service waits for. Its task may have been deleted.
         task = state.tasks.get(replica.container_id)
         name = failure.name if task is None or task.run else short(task.app)
         row = find_row(state, "apps", stack, name) or find_row(state, "jobs", stack, name)
@@ -301,7 +310,7 @@ def advise_from_logs(state: State, stack: str, failure: DeployFailure) -> StackN
         if has_added and (advice := advise_plain_connection(name, replica.last_lines)):
             return StackNextStep(kind="edit_variables", text=advice, summary=f"{advice}.")
         for variable in list_logged_variables(replica.last_lines):
-            # A stack with a server of its own needs only the variable.
+            # A stack that already has a database server needs only the variable.
             apps = (state.apps[key] for key in list_keys(state, "apps", stack))
             if variable not in given and not any(URL_ENGINES[variable] in app.spec.image for app in apps):
                 return StackNextStep(

@@ -149,14 +149,14 @@ class StackDeployMigration(Struct, frozen=True, kw_only=True):
 
 
 class StackDeployDetail(StackDeployItem, frozen=True, kw_only=True):
-    """A deploy with its progress.
+    """A stack deploy with its progress.
 
     Attributes:
-        services: as they are now; empty once the deploy has ended.
-        rollback_changes: those of its automatic rollback.
-        adoption: null unless it takes over a compose project.
+        services: the current progress of each service; empty once the deploy has ended.
+        rollback_changes: the changes made by its automatic rollback.
+        adoption: null unless the deploy takes over a running compose project.
         migrations: empty for a deploy that has failed before the upgrade to version 0.7.0.
-        cause: the root cause; null unless it has failed or is being rolled back.
+        cause: the root cause of its failure; null unless it has failed or is being rolled back.
     """
 
     services: list[StackDeployService]

@@ -31,19 +31,19 @@ _RESERVATIONS = {
     "drifted": " with manual changes",
     "unapplied": ", but some changes are not applied",
 }
-"""By status, the end of the headline of a stack that runs."""
+"""Maps a summary status to the end of the headline, for a stack that is running."""
 _MAX_NAMED = 3
 
 
 class StackSummary(Struct, frozen=True, kw_only=True):
-    """What matters most about a stack now.
+    """A summary of a stack's current state: one overall status, with its explanation.
 
     Attributes:
         status: the first that applies of: `restoring`, `deploying`, `rolling_back` or `building`; the stack's own
             `status` unless that is `running`; `deploy_failed` or `restore_failed`, while the previous version runs;
-            `unreadable` for its repository; `rolled_back` to an earlier commit; `drifted` from its commit;
-            `unapplied` if it lacks another commit, a domain or a setting; `running`.
-        tone: how to show it.
+            `unreadable` for its repository; `rolled_back` to an earlier commit; `drifted` from its commit; `unapplied`
+            if it lacks another commit, a domain or a setting; `running`.
+        tone: the style in which to display the status.
         message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
         headline: a short sentence for a header, without the reason of a failure and without commands.
@@ -93,7 +93,7 @@ def summarise_stack(state: State, stack: SummaryInputs, now_s: float, watch_s: f
 
 
 def _describe_once(state: State, entry: Entry, now_s: float, watch_s: float) -> StackHistoryEntry:
-    """Describe an entry. If several services have failed, its message names only the first failure."""
+    """Describe a history entry. If several services have failed, the message names only the first failure."""
     item, cause = describe_entry(state, entry, now_s, watch_s), explain_entry(state, entry)
     if cause is None or not (cause.blocked or cause.also_failed):
         return item
@@ -101,7 +101,10 @@ def _describe_once(state: State, entry: Entry, now_s: float, watch_s: float) -> 
 
 
 def _mark_blocked(service: AppItem, blocked: Sequence[str]) -> AppItem:
-    """A service whose containers fail does not merely wait."""
+    """Return `service` with the status `blocked` if it is in `blocked` and still deploying.
+
+    Any other status is kept, because a service whose own containers fail is not merely waiting.
+    """
     return replace(service, status="blocked") if service.name in blocked and service.status == "deploying" else service
 
 

@@ -1,4 +1,4 @@
-"""How the services of a stack are connected to each other and to volumes, and on which nodes they run."""
+"""The API view of a stack's topology: the dependencies, volumes and nodes of each of its services."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ _IN_PLACE_FIELDS = (
 )
 """The fields of a spec that can change without replacing replicas."""
 _WITH_LIVE_PINS = ("secrets", "configs", "init_containers", "sidecars")
-"""The fields in which `are_replicas_compatible` specs can still differ in their secret and config versions."""
+"""The fields in which compatible specs (`are_replicas_compatible`) can still differ in secret and config versions."""
 
 
 def target_spec(app: App, deployment: Deployment) -> AppSpec:

@@ -10,9 +10,9 @@ engine_support.py    which settings the process engine cannot honour
 app.py               apps; app_spec.py: their specs
 job.py               jobs; run.py: their runs; schedule.py: cron schedules
 task.py              tasks: replicas of apps and attempts of runs; wait.py: why a placed task cannot start yet
-findings.py          what a node has found in a container, such as a closed port or a crash loop
-missing_database.py  recognises an app that lacks its database's URL, or demands TLS from it
-remedies.py          the next step for a container that fails
+findings.py          problems that a node has found in a container, such as a closed port or a crash loop
+missing_database.py  detects an app that lacks its database's URL, or requires TLS from its database
+remedies.py          advice on how to fix a failing container
 legacy_messages.py   recovers state from the messages of older nodes
 deployment.py        deployments; strategy.py: how they proceed; hook.py: commands that they run
 autoscale.py         autoscaling by CPU usage
@@ -31,12 +31,12 @@ image_update.py      automatic image update settings, and the last check of the 
 cluster_image.py     images stored in the cluster
 container.py         checks of the texts in a container's spec
 pattern_errors.py    readable descriptions of field patterns, in place of regular expressions
-expansion.py         limits on what a user's document may grow to while it is read
+expansion.py         limits on how large a user's document may grow while it is parsed
 quantity.py          sizes and durations as users write them; urls.py: checks of URLs and servers
 service.py           services; published_port.py: ports that nodes open for clients
 http_route.py        domains and paths under which HTTP clients reach apps; route_login.py: their logins
 route_headers.py     their headers and CORS; route_patterns.py: their rewrites; rate_limit.py: their rate limits
-forward_auth.py      another server that decides about the requests of a route
+forward_auth.py      forward authentication: another server authorizes the requests of a route
 network.py           the overlay
 address.py           floating addresses
 isolation.py         networks of containers; network_policy.py: policies for connections
@@ -54,7 +54,7 @@ adoption.py          the adoption of a compose project by a deploy
 stack_checkpoint.py  what the last deploy of a stack has replaced
 stack_contents.py    what a recovery point holds besides the data of volumes
 restore.py           the restores of stacks
-pipeline_run.py      runs of pipelines; pipeline_cache.py: what stays between them
+pipeline_run.py      runs of pipelines; pipeline_cache.py: the caches kept between runs
 ssh.py               SSH addresses of repositories, and host keys
 preview.py           previews of pull requests
 commit_status.py     the status of commits at git servers

@@ -25,8 +25,9 @@ APP_LABEL, PATH_LABEL = "hivemind.anonymous.app", "hivemind.anonymous.path"
 
 
 class AnonymousMount(Struct, frozen=True):
-    """An anonymous volume mounted at `path`. `container` names a sidecar or init container, or is "" for the main
-    one.
+    """An anonymous volume mounted at `path`.
+
+    `container` names a sidecar or init container, or is "" for the main one.
     """
 
     container: str

@@ -127,8 +127,9 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return tuple(dict.fromkeys((self.service_name, *self.spec.aliases, *others)))
 
     def ports_in(self, service: str, spec: AppSpec) -> list[Port]:
-        """Return the ports that a replica with `spec` contributes to `service`. `spec` may be any revision of the
-        app.
+        """Return the ports that a replica with `spec` contributes to `service`.
+
+        `spec` may be any revision of the app.
         """
         if not spec.ports:
             return []

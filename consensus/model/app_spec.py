@@ -218,8 +218,9 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @property
     def drain_timeout_s(self) -> float:
-        """The drain timeout in seconds: time for all nodes to learn that a replica is leaving, and for requests to
-        end.
+        """The drain timeout in seconds.
+
+        It gives all nodes time to learn that a replica is leaving, and gives its requests time to end.
         """
         if self.drain_timeout is None:
             # Clients of a virtual address need no declared port. A replica with volumes would delay its successor.

@@ -42,7 +42,7 @@ def explain_process_image(spec: WorkloadSpec) -> str:
 
 
 def is_builtin(image: str) -> bool:
-    """True for `hivemind/whoami`, with or without a tag, a digest or the prefix `docker.io/`."""
+    """Return whether `image` is `hivemind/whoami`, with or without a tag, a digest or the prefix `docker.io/`."""
     return image.removeprefix("docker.io/").partition(":")[0].partition("@")[0] == WHOAMI_IMAGE
 
 

@@ -56,7 +56,7 @@ def _of_container(container: ContainerSettings) -> Iterator[tuple[str, Any]]:
 
 
 def added_capabilities(names: Iterable[str]) -> list[str]:
-    """The capabilities among `names` that containers do not have by default."""
+    """Return the capabilities among `names` that containers do not have by default."""
     return sorted({capability(name) for name in names} - _DEFAULT_CAPABILITIES)
 
 

@@ -17,7 +17,7 @@ URL_ENGINES = {
     "MYSQL_URL": "mariadb",
     **dict.fromkeys(("MONGODB_URI", "MONGODB_URL", "MONGO_URI", "MONGO_URL"), "mongo"),
 }
-"""The usual variables for a database's URL, and the engine of each. `hivemind database add` has all but mongo."""
+"""Maps the usual variables for a database's URL to engines. `hivemind database add` supports all but mongo."""
 _PORTS = {"DATABASE_URL": 5432, "REDIS_URL": 6379}
 """The default ports for the variables that `hivemind database add` sets without `--variable`."""
 _REFUSAL = re.compile("refused|no such file", re.IGNORECASE)
@@ -53,7 +53,7 @@ def advise_plain_connection(service: str, lines: Sequence[str]) -> str:
 
 
 def advise_database(stack: str, variable: str) -> str:
-    """Return the sentence that says how a stack gets `variable`, one of `URL_ENGINES`."""
+    """Return advice on how to give a stack the database URL `variable`, which is a key of `URL_ENGINES`."""
     if (engine := URL_ENGINES[variable]) == "mongo":
         return f"`hivemind env set -n {stack} --secret {variable}` saves the URL of your MongoDB server"
     flag = "" if variable in _PORTS else f" --variable {variable}"

@@ -1,13 +1,13 @@
-"""The next step for a container that fails, chosen by the reason. The API and the CLI give the same advice."""
+"""Suggests how to fix a failing container, based on its failure reason. The API and the CLI share this advice."""
 
 from __future__ import annotations
 
 ADVICE = "`hivemind "
-"""Marks a reason that names its own next step."""
+"""A failure reason that contains this text already suggests a command, and needs no further advice."""
 _FULL = "o space left on device"
-"""The text of ENOSPC, which C programs begin with a capital and Go programs without."""
+"""The message of ENOSPC without its first letter, which C programs capitalize and Go programs do not."""
 _IN_STACK = " (in a stack, use `hivemind set {app}` instead, or edit the compose file)"
-"""The next deploy of a stack reverts what `app update` has changed."""
+"""A note for advice that suggests `app update`, whose changes the next deploy of a stack reverts."""
 CANNOT_RUN_IMAGE = "the process engine cannot run the image"
 _USE_DOCKER = "start a node with Docker or Podman (--runtime docker), or try hivemind/whoami as a web service"
 _STEPS = (
@@ -31,7 +31,7 @@ _STEPS = (
     ("exited with code", "`hivemind logs {app}` shows the whole output"),
     ("memory", "`hivemind app update {app} --memory-limit SIZE` gives it more" + _IN_STACK),
 )
-"""A part of the reason → what to do next."""
+"""Pairs of a substring of a failure reason and the advice for it. The first match applies."""
 _CORRECTIONS = (
     ((CANNOT_RUN_IMAGE,), _USE_DOCKER),
     (("nothing listens on",), "set the port that the program listens on"),
@@ -40,29 +40,32 @@ _CORRECTIONS = (
     (("exited with code 126", "exited with code 127"), "correct the command, which the image cannot run"),
     (("exited with code",), "check the logs for a wrong variable, config file or command, and correct it"),
 )
-"""Parts of the reason for a rollback → what to change."""
+"""Pairs of substrings of a rollback's reason and the correction to suggest. The first match applies."""
 
 
 def suggest_next_step(app: str, reason: str) -> str:
-    """Return the command that helps with a problem of an app; empty if `reason` names one."""
+    """Return advice for an app's failure `reason`, by default `app info`; "" if the reason already has advice."""
     if ADVICE in reason:
         return ""
     return _find_remedy(app, reason) or f"`hivemind app info {app}` shows more"
 
 
 def suggest_correction(reason: str) -> str:
-    """Return what to do after a rollback. The mistake is in the user's file or flags, since the app is as before."""
+    """Return advice on what to correct after a rollback.
+
+    The mistake is in the user's file or flags, since the rollback has restored the app's previous spec.
+    """
     known = (correction for parts, correction in _CORRECTIONS if any(part in reason for part in parts))
     return f"{next(known, 'correct the cause that is shown above')}, then deploy again"
 
 
 def suggest_remedy(app: str, reason: str, output: str) -> str:
-    """Return the command for a container with this reason and these last lines; empty if there is none."""
+    """Return advice for a container's failure `reason` and last log lines (`output`), or "" if there is none."""
     return _find_remedy(app, _FULL if _FULL in output and ADVICE not in reason else reason)
 
 
 def _find_remedy(app: str, reason: str) -> str:
-    """Return the command for this kind of problem; empty if there is none."""
+    """Return the advice in `_STEPS` that matches `reason`; "" if none matches or the reason already has advice."""
     if ADVICE in reason:
         return ""
     scope = "".join(app.partition(" ")[1:]) or (f" -n {app.partition('/')[0]}" if "/" in app else "")

@@ -1,7 +1,7 @@
-"""Finds the first failure of a deploy or build, the services that waited for it, and the alerts that follow. Pure.
+"""Finds the root cause of a failed deploy or build, the services that it blocked, and the alerts that it caused.
 
 A deploy stores one failure for each service, also for those that only waited for a failed migration. The root cause is
-derived from these rows when they are read, so it is also known for deploys of earlier versions.
+derived from these rows when they are read, so it is also known for deploys of earlier versions. All functions are pure.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _ALERT_DELAY_S = 600.0
 
 
 class RootCause(Struct, frozen=True, kw_only=True):
-    """The first failure of a deploy or build.
+    """The root cause of a failed deploy or build, which is its first failure.
 
     Attributes:
         reason: the part of `message` that the container or the step has reported.
@@ -73,7 +73,10 @@ class RootCause(Struct, frozen=True, kw_only=True):
 
 
 def find_unresolved_failure(state: State, stack: str) -> Entry | None:
-    """Return the deploy or build whose failure is the stack's last result; None also while another is in progress."""
+    """Return the history entry of the stack's latest deploy or build if it failed.
+
+    Return None if it did not fail, or while another one is in progress.
+    """
     entries = list_entries(state, stack)
     if not entries or (entries[-1].position is None and not _is_rolling_back(entries)):
         return None
@@ -162,7 +165,7 @@ def _explain_deploy(state: State, row: StackDeploy) -> RootCause:
 
 
 def drop_repeated_runs(lines: Sequence[str]) -> list[str]:
-    """Return a log without the copies of its last lines, which each restart of a crashing container has printed."""
+    """Return log lines without the repeated output that a crashing container prints again after each restart."""
     keys, total = [_VARYING.sub("", line) for line in lines], len(lines)
     kept = list(lines)
     for period in range(1, total):
@@ -205,7 +208,7 @@ def _has_started(state: State, row: StackDeploy, change: ObjectChange) -> bool:
 
 
 def list_following_alerts(state: State, entry: Entry, cause: RootCause) -> list[str]:
-    """Return the ids of the raised alerts that only repeat the failure of this entry."""
+    """Return the ids of the raised alerts that are only consequences of this history entry's failure."""
     found = list(_list_service_alerts(state, entry.row, cause)) if isinstance(entry.row, StackDeploy) else []
     pipeline = None if entry.run is None else state.pipelines.get(entry.run.pipeline)
     if pipeline is not None and find_last_result(state, pipeline) is entry.run:

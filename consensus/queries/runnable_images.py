@@ -9,6 +9,6 @@ from consensus.store.state import State
 
 
 def explain_unrunnable_image(state: State, spec: WorkloadSpec) -> str:
-    """Return an explanation if `spec` needs a container engine and all nodes have the process engine; else ""."""
+    """Return an error message if `spec` needs Docker or Podman but all nodes use the process engine, or else ""."""
     engines = {node.facts.engine for node in state.nodes.values() if node.status is not NodeStatus.LEFT}
     return explain_process_image(spec) if engines == {PROCESS} else ""

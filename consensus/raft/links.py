@@ -12,13 +12,13 @@ class LinkReceiver(Protocol):
     def message(self, node_id: str, body: Any) -> None: ...
 
     def up(self, node_id: str) -> None:
-        """Called when the outgoing link to `node_id` is established."""
+        """Record that the outgoing link to `node_id` is established."""
 
     def down(self, node_id: str) -> None:
-        """Called when the link is lost. The node may still be up: a firewall may have reset the connection."""
+        """Record that the link is lost. The node may still be up: a firewall may have reset the connection."""
 
     def refused(self, node_id: str) -> None:
-        """Called when reconnecting finds the node's port closed, at most once after each `down`."""
+        """Record that reconnecting found the node's port closed. Called at most once after each `down`."""
 
 
 class RaftLinks(Protocol):

@@ -51,7 +51,7 @@ def segment_path(folder: Path, number: int) -> Path:
 
 
 def segment_numbers(folder: Path) -> list[int]:
-    """The numbers of the segments in the folder, in order. Ignores other files."""
+    """Return the numbers of the segments in the folder, in order. Ignores other files."""
     stems = (path.name.removesuffix(_SUFFIX) for path in folder.glob(f"*{_SUFFIX}"))
     return sorted(int(stem) for stem in stems if stem.isdecimal())
 

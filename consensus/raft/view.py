@@ -106,7 +106,7 @@ class NodeView:
         return core is not None and core._isLeader() and (node_id == self.node_id or core.answers(Node(node_id)))
 
     def metrics(self) -> RaftMetrics | None:
-        """The node's metrics; None while it does not run."""
+        """Return the node's metrics, or None while it is not running."""
         core = self._core
         if core is None:
             return None

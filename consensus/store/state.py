@@ -438,7 +438,9 @@ class State(Struct, frozen=True, kw_only=True):
         return frozenset(volume.path for volume in volumes if volume and volume.path and volume.is_per_node)
 
     def is_outdated(self, task: Task) -> bool:
-        """Return whether `task` must be replaced by a new replica, which is the case if:
+        """Return whether `task` must be replaced by a new replica.
+
+        That is the case if:
 
         - the app was restarted after the task was created, or the task's revision is no longer desired;
         - the task is being moved;

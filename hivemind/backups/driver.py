@@ -39,8 +39,9 @@ _INTERRUPTED = PointReport(error="the leader restarted or changed during the bac
 
 
 class BackupDriver:
-    """Runs the backup scheduler whenever this node is the leader. `proposer` must submit only to the local Raft
-    node.
+    """Runs the backup scheduler whenever this node is the leader.
+
+    `proposer` must submit only to the local Raft node.
     """
 
     def __init__(self, deps: RunDeps, proposer: Proposer, raft: RaftView) -> None:

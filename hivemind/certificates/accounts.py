@@ -136,8 +136,9 @@ class Accounts:
             await self._store(client, settings)
 
     def _choose_new_key(self, directory: str) -> ec.EllipticCurvePrivateKey:
-        """Return the key for a new account. It stays the same until the account is stored, so retries create no
-        duplicate.
+        """Return the key for a new account.
+
+        It stays the same until the account is stored, so retries create no duplicate.
         """
         return self._unrecorded.setdefault(directory, ec.generate_private_key(ec.SECP256R1()))
 

@@ -216,8 +216,9 @@ class AcmeClient:
         await self._post(self.account, {"contact": _contact(email)})
 
     async def has_lost_account(self) -> bool:
-        """Return whether the server has forgotten or deactivated the account. A revoked account does not count as
-        lost.
+        """Return whether the server has forgotten or deactivated the account.
+
+        A revoked account does not count as lost.
         """
         try:
             return (await self.get(self.account, Account)).status == "deactivated"
@@ -363,8 +364,9 @@ class AcmeClient:
             self._nonces.append(nonce)
 
     async def _send_with_retries(self, method: str, url: str, **options: Any) -> httpx2.Response:
-        """Send an HTTP request, retrying on connection and server errors. Raises AcmeUnreachable if all attempts
-        fail.
+        """Send an HTTP request, retrying on connection and server errors.
+
+        Raises AcmeUnreachable if all attempts fail.
         """
         for pause_s in (*_RETRY_DELAYS_S, None):
             try:

@@ -197,8 +197,9 @@ class CertificateController:
         return is_in_time and not is_from_another_server(self._fsm.state, row, settings.directory)
 
     async def _renew_if_asked(self, client: AcmeClient, row: Certificate) -> None:
-        """Request the certificate's renewal if the server's suggested time has come. Raises AcmeError or
-        ConsensusError.
+        """Request the certificate's renewal if the server's suggested time has come.
+
+        Raises AcmeError or ConsensusError.
         """
         name, certificate = row.name, _renewal_name(row)
         window = await client.renewal_window(certificate) if certificate else None

@@ -36,7 +36,7 @@ _AZURE_PRICES = "https://prices.azure.com"
 
 
 class DriverFactory:
-    """Creates drivers.
+    """Creates the drivers of cloud providers.
 
     Args:
         cleanup: closes the HTTP clients that the drivers need.
@@ -51,7 +51,7 @@ class DriverFactory:
     def create(
         self, provider: CloudProvider, secret: str, client: httpx2.AsyncClient
     ) -> tuple[Driver, Callable[[], Awaitable[Prices]] | None]:
-        """Return the driver, and the function that fetches prices if its machine types include none."""
+        """Return a provider's driver, and a function that fetches prices if its machine types do not include them."""
 
         def api(name: str, authorise: Authorise, fault: Callable[[httpx2.Response], Fault]) -> ProviderHttpClient:
             return ProviderHttpClient(name, client, authorise, fault, rng=self._rng)
@@ -107,7 +107,7 @@ class DriverFactory:
                 ExpiringCache(lambda: role.azure_token(f"{_MANAGEMENT}/")),
                 ExpiringCache(lambda: _without_expiry(role.azure_subscription())),
             )
-        # As `az ad sp create-for-rbac` prints it, with and without --json-auth.
+        # Accept the output of `az ad sp create-for-rbac`, with and without --json-auth.
         fields = _parse_object(secret)
         key = AzureKey(
             tenant=_get_field(fields, "tenantId", "tenant"),
@@ -125,7 +125,7 @@ class DriverFactory:
     def _open_machine_role(self) -> MachineRole:
         if self._metadata_url is None:
             raise CloudRefusal("secret: required, because the nodes of this cluster are not cloud machines")
-        # The metadata server is at an address that the URLs of users may not lead to.
+        # A separate client, because the metadata server's address is forbidden for URLs that users supply.
         client = httpx2.AsyncClient(trust_env=False, verify=False)
         self._cleanup.push_async_callback(client.aclose)
         return MachineRole(client, self._metadata_url)

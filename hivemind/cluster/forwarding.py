@@ -64,8 +64,9 @@ class _Batch:
         self._bytes = len(entry)
 
     def add(self, leader_id: str, entry: bytes, deadline_s: float) -> bool:
-        """Add an entry to the batch. Return False if it does not fit, is for another leader, or has an earlier
-        deadline.
+        """Add an entry to the batch.
+
+        Return False if it does not fit, is for another leader, or has an earlier deadline.
         """
         if leader_id != self.leader_id or deadline_s < self.deadline_s:
             return False
@@ -186,8 +187,9 @@ class ProposalForwarder:
         return await self._calls.call(leader_id, service, body, timeout_s=timeout_s)
 
     async def _leader_changes(self, seen: Leadership, deadline_s: float) -> bool:
-        """Wait up to `LEADER_CHANGE_WAIT_S` for the leader to differ from that of `seen`, and return whether it
-        does.
+        """Wait for the leader to differ from that of `seen`, and return whether it does.
+
+        Waits for at most `LEADER_CHANGE_WAIT_S`.
         """
         with trio.move_on_at(min(deadline_s, trio.current_time() + LEADER_CHANGE_WAIT_S)):
             while self._raft.leadership.leader_id == seen.leader_id:

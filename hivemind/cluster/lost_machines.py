@@ -46,8 +46,9 @@ class LostMachines:
         self.off: frozenset[str] = frozenset()
 
     def _list_lost(self, state: State) -> list[Node]:
-        """Return the lost nodes that share the overlay with this node. Cached, since it is called for each log
-        entry.
+        """Return the lost nodes that share the overlay with this node.
+
+        Cached, since it is called for each log entry.
         """
         if self._lost[0] is not state.nodes:
             lost = [node for node in state.nodes.values() if node.status is NodeStatus.LOST and _is_in_overlay(node)]

@@ -133,9 +133,9 @@ def warn_of_env_file(stack: str, values: Mapping[str, str], names: Collection[st
 def warn_of_development_file(
     folder: Path, read: Callable[[Path], bytes], files: Sequence[Path], document: Mapping[str, Any], command: str
 ) -> list[str]:
-    """Return the signs that the compose `files`, loaded as `document`, are meant for development.
+    """Return warnings if the compose `files`, loaded as `document`, appear to be meant for development.
 
-    `command` would deploy the application beside them instead.
+    `command` is the CLI command that the warnings suggest for deploying the folder's application instead.
     """
     from api.formats.detection import candidates
     from api.formats.detection.folder import Folder

@@ -48,7 +48,7 @@ class NextStep(Struct, frozen=True):
 
 
 class FailureCause(Struct, frozen=True, kw_only=True):
-    """The first failure of a deploy or build. `blocked` are the services that only waited for `service`."""
+    """The root cause of a failed deploy or build. `blocked` lists the services that only waited for `service`."""
 
     entry: str
     deploy: int | None = None
@@ -74,10 +74,12 @@ class AdoptionProgress(Struct, frozen=True):
 
 
 class StackDeploy(Struct, frozen=True, kw_only=True):
-    """The state of a deploy. `message` says what it waits for, or why it has failed.
+    """The state of a stack deploy, as the API reports it.
 
-    `current`: whether it is the newest one that succeeded and that no restore has replaced.
-    `cause`: None unless it has failed, and from nodes before version 0.8.0.
+    Attributes:
+        message: what the deploy is waiting for, or why it has failed.
+        current: whether this is the newest successful deploy, and no restore has replaced it.
+        cause: the root cause. None unless the deploy has failed, and in responses from nodes before version 0.8.0.
     """
 
     number: int

@@ -81,8 +81,9 @@ async def watch_deploy(
 
 
 async def _poll(client: Client, path: str, last: Response | None) -> Response | None:
-    """Long-poll for a response that differs from `last`. Return None if nothing changes within
-    `_LONG_POLL_TIMEOUT_S`.
+    """Long-poll for a response that differs from `last`.
+
+    Return None if nothing changes within `_LONG_POLL_TIMEOUT_S`.
     """
     if last is None or last.etag is None:
         return await client.request("GET", path)

@@ -56,9 +56,7 @@ class Finding(Struct, frozen=True):
 
 
 def evaluate_tls(setting: str, bind: str, *, has_certificate: bool) -> Finding:
-    """Report whether credentials can reach the API unencrypted. `setting` is the value of the `evaluate_tls`
-    setting.
-    """
+    """Report whether credentials can reach the API unencrypted. `setting` is the value of the `tls` setting."""
     if has_certificate or setting == "auto":
         return Finding("tls", Level.OK, "the API accepts only TLS")
     if setting == "required":

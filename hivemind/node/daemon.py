@@ -141,9 +141,9 @@ class Daemon:
         ]
 
     def _guard_outbound(self, part: Component) -> Component:
-        """Wrap a component that contacts external systems, so that it does not run in a recovery rehearsal.
+        """Wrap a component that contacts external systems, so that it does not run in a recovery dry run.
 
-        The wrapper first waits for the cluster state, because only that tells a new node whether it is in a rehearsal.
+        The wrapper first waits for the cluster state, because only that tells a new node whether it is in a dry run.
         """
         fsm = self.core.fsm
 

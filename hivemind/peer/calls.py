@@ -224,8 +224,9 @@ class CallConnection:
         self._outbox.close()
 
     def _lost(self, *, ambiguous: bool) -> PeerError:
-        """Return a fresh copy of the connection's error. A shared exception would accumulate all callers'
-        tracebacks.
+        """Return a fresh copy of the connection's error.
+
+        A shared exception would accumulate all callers' tracebacks.
         """
         failure = self.failure
         if isinstance(failure, PeerUnreachable):

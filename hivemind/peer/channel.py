@@ -107,8 +107,9 @@ class PeerChannel:
         self._services.join = handler
 
     def serve_vouch(self, handler: JoinHandler) -> None:
-        """Register the handler that proves knowledge of the shared secret to nodes without a certificate (see
-        `vouch`).
+        """Register the handler that proves knowledge of the shared secret to nodes without a certificate.
+
+        See `vouch`.
         """
         self._services.vouch = handler
 

@@ -117,8 +117,9 @@ class Connection:
         return self._decode(self._received.popleft())
 
     async def left(self) -> None:
-        """Wait until the peer has closed the connection, even if some of its data is unread. Polls every few
-        seconds.
+        """Wait until the peer has closed the connection, even if some of its data is unread.
+
+        Polls every few seconds.
         """
         poll = select.poll()
         poll.register(self.stream.transport_stream.socket, select.POLLRDHUP)

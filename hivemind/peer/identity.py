@@ -131,8 +131,9 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         return self.certificate.not_valid_before_utc.timestamp()
 
     def renew_due(self, now_s: float) -> bool:
-        """Return whether two thirds of the certificate's lifetime have passed. Backdating does not count as
-        lifetime.
+        """Return whether two thirds of the certificate's lifetime have passed.
+
+        Backdating does not count as lifetime.
         """
         start_s, end_s = self.valid_from_s, self.certificate.not_valid_after_utc.timestamp()
         return now_s >= end_s - min(end_s - start_s, CERTIFICATE_LIFETIME_S) / 3

@@ -154,8 +154,9 @@ class InboundLinks:
         self._scopes: dict[str, trio.CancelScope] = {}
 
     async def run(self, connection: Connection, peer: str, receiver: LinkReceiver) -> None:
-        """Deliver messages to `receiver` until the link closes or stays silent for too long. Raises
-        `ConnectionLost`.
+        """Deliver messages to `receiver` until the link closes or stays silent for too long.
+
+        Raises `ConnectionLost`.
         """
         older = self._scopes.get(peer)
         if older is not None:
@@ -178,7 +179,7 @@ class InboundLinks:
                     return
                 if self._deliver(messages, peer, receiver):
                     pong_after_s = 0.0
-                # Answer any data with a pong, because the peer's ping may wait behind a long queue.
+                # Respond to any data with a pong, because the peer's ping may wait behind a long queue.
                 now_s = trio.current_time()
                 if now_s >= pong_after_s:
                     pong_after_s = now_s + self._config.ping_interval_s / 2

@@ -29,7 +29,7 @@ def is_node_id(text: str) -> bool:
 
 
 def node_uri(name: CertificateName) -> str:
-    """The URI SAN of a node's certificate."""
+    """Return the URI subject alternative name (SAN) of a node's certificate."""
     return f"hivemind://{name.cluster_id}/{name.node_id}"
 
 

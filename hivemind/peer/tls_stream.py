@@ -190,7 +190,7 @@ class TlsStream(trio.abc.AsyncResource):
         except ssl.SSLError as error:
             if not parts and not self._ended:
                 raise trio.BrokenResourceError from error
-        # TLS may have produced an answer to a key update.
+        # TLS may have produced a response to a key update.
         self._unsent += self._outgoing.read()
         return parts[0] if len(parts) == 1 else b"".join(parts)
 

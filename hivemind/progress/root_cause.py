@@ -1,4 +1,4 @@
-"""Prints the root cause of a failed deploy or build, and groups the alerts that follow from it."""
+"""Prints the root cause of a failed deploy or build, and groups the alerts that it caused."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ def print_evidence(stack: str, cause: FailureCause) -> None:
 
 
 def print_next_step(stack: str, cause: FailureCause) -> None:
-    """Print what the failure has done to the stack and its site, and what to do."""
+    """Print the failure's effect on the stack and its site, and the recommended next step."""
     if cause.outcome:
         print_remark(cause.outcome.replace("Rolled back to ", f"Rolled back stack {stack} to "))
     if "`" in (text := f"Next: {cause.next_step.text}"):
-        # Not folded, so that its command can be copied.
+        # Not wrapped, so that the command in it can be copied.
         click.echo(text, err=True)
     else:
         print_remark(text)
@@ -56,7 +56,7 @@ def _join(names: Sequence[str]) -> str:
 
 
 def group_alerts(alerts: Iterable[Mapping[str, Any]]) -> list[list[Mapping[str, Any]]]:
-    """Return the alerts in their order, with those of one cause together. Each group begins with its most severe."""
+    """Group alerts by their root cause, keeping their order. Each group begins with its most severe alert."""
     groups: dict[object, list[Mapping[str, Any]]] = {}
     for alert in alerts:
         cause = alert.get("cause")
@@ -65,7 +65,7 @@ def group_alerts(alerts: Iterable[Mapping[str, Any]]) -> list[list[Mapping[str, 
 
 
 def describe_alert_group(group: Sequence[Mapping[str, Any]]) -> str:
-    """Return the common cause of several alerts."""
+    """Describe the common cause of a group of alerts."""
     cause = group[0]["cause"]
     return (
         f"stack {cause['stack']}: {cause['message']} ({len(group)} alerts); `hivemind stack info {cause['stack']}`"

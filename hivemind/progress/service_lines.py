@@ -1,4 +1,7 @@
-"""Shows the services of a deploy: one updating line each at a terminal, otherwise a line for each piece of news."""
+"""Shows the progress of each service during a stack deploy.
+
+At a terminal, each service has one line that is updated in place. Otherwise, a new line is printed for each change.
+"""
 
 from __future__ import annotations
 
@@ -24,17 +27,17 @@ _MARKS: dict[str, Mark] = {"ready": "good", "failed": "bad", "paused": "quiet"}
 _SERVICES = ("app", "job")
 _DONE = {"create": "created", "update": "updated", "delete": "deleted"}
 _BRIEF_STEPS = re.compile(r"(starting|stopping|restarting|updating|deployment \w+)( \(.*\))?")
-"""Matches the short steps before and after a rollout, which are no news once the service has a line."""
+"""Matches the short steps before and after a rollout, which are not printed once the service has a line."""
 _EXIT = re.compile(r"(?:^|(?<=; ))exited with code [1-9]\d*")
 _NUMBER = re.compile(r"(\d+ of \d+)|\d+")
 _COUNTS = re.compile(r"\d+ of \d+")
 _DEADLINE = re.compile(r"(waiting up to|awaited until) \d")
-"""Matches a clause that means nothing without the one before it."""
+"""Matches a clause about a deadline, which is printed only together with a preceding clause."""
 _MAX_NAMED = 3
 
 
 class ServiceLines:
-    """The state of each service as last shown. `draw` is None if standard error is not a terminal."""
+    """Displays a status line for each service of a deploy. `draw` is None if standard error is not a terminal."""
 
     def __init__(self, draw: Draw | None) -> None:
         self._draw = draw
@@ -57,14 +60,14 @@ class ServiceLines:
             warn(text)
 
     def show_app(self, app: Mapping[str, Any]) -> None:
-        """Show the last line of an app. A deploy that has ended no longer reports its services."""
+        """Set an app's final line from the app itself, because a finished deploy no longer reports its services."""
         ready = app["replicas"] if app["status"] == "completed" else app["running_replicas"]
         word = app["status"] if app["replicas"] else "stopped"
         mark: Mark = "good" if word in ("running", "completed", "stopped") else "quiet"
         self._set("app", StatusLine(app["name"], mark, _add_counts(word, ready, app["replicas"])))
 
     def finish(self, deploy: StackDeploy) -> None:
-        """At a terminal, replace the lines that would be outdated, and add the other changes of a successful deploy."""
+        """At a terminal, show each service's final state, and the other changes of a successful deploy."""
         if self._draw is None:
             return
         verdicts, changed = _list_verdicts(deploy), {each.name for each in deploy.changes if each.change != "none"}
@@ -104,7 +107,10 @@ class ServiceLines:
             self._print_news(line)
 
     def _print_news(self, line: StatusLine) -> None:
-        """Print the clauses of a line that are new. Of its numbers, only that of the ready replicas counts."""
+        """Print the clauses of a status line that have not been printed yet.
+
+        A changed number makes a clause new only if it is the count of ready replicas.
+        """
         printed, news = self._printed.setdefault(line.name, set()), list[str]()
         # If a crash makes the deploy fail, the final report has the exit code.
         for clause in _EXIT.sub("crashed", line.text).split("; "):
@@ -146,7 +152,10 @@ def _describe_service(service: ServiceProgress) -> StatusLine:
 
 
 def _add_counts(text: str, ready: int, wanted: int) -> str:
-    """While an app is scaled down, more replicas are ready than wanted, which is no measure of progress."""
+    """Append the replica counts, as in ``(1 of 3)``, to `text`.
+
+    They are omitted while an app is scaled down, because more ready than desired replicas do not measure progress.
+    """
     return f"{text} ({ready} of {wanted})" if wanted and ready <= wanted else text
 
 

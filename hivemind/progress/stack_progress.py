@@ -162,7 +162,7 @@ def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] =
 
 
 def print_urls(connection: OutputConnection, stack: str) -> None:
-    """At a terminal, print the addresses of a stack whose deploy has succeeded. An error does not change that."""
+    """At a terminal, print the URLs of a stack after a successful deploy. An error here does not fail the deploy."""
     if not is_interactive():
         return
     try:
@@ -195,7 +195,7 @@ def _explain_timeout(connection: OutputConnection, deploy: StackDeploy) -> str:
 
 
 def _print_failures(stack: str, deploy: StackDeploy) -> None:
-    """Report a failed deploy of a node before version 0.8.0, which names no root cause."""
+    """Report a failed deploy as described by a node before version 0.8.0, which names no root cause."""
     click.echo(f"hivemind: deploy {deploy.number} of stack {stack} failed: {deploy.message}", err=True)
     # Deduplicate, because all services that wait for a failed migration report the same replica.
     _print_replicas(list({each.container_id: each for it in deploy.failures for each in it.failed_replicas}.values()))

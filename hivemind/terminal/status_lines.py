@@ -29,7 +29,7 @@ class StatusLine(Struct, frozen=True):
 
 
 Draw = Callable[[Sequence[StatusLine], str], None]
-"""Replaces the lines, and the footer below them."""
+"""A function that redraws the status lines and the footer below them."""
 
 
 def _open_console() -> Console:
@@ -43,7 +43,7 @@ def is_interactive() -> bool:
 
 @contextmanager
 def show_status_lines() -> Iterator[Draw]:
-    """Draw on standard error while the context is open. The last lines stay on the screen."""
+    """Yield a function that draws status lines on standard error. The last lines stay on the screen afterwards."""
     console = _open_console()
     is_ascii = console.options.ascii_only
     spinner = Spinner("line" if is_ascii else "dots", style=_STYLES["busy"])

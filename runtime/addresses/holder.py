@@ -330,8 +330,9 @@ class AddressHolder:
         self._own = await trio.to_thread.run_sync(kernel.read_addresses)
 
     async def _end(self) -> None:
-        """Stop keepalived. Its files are kept while a handover has open connections, so this component keeps
-        running.
+        """Stop keepalived.
+
+        Its files are kept while a handover has open connections, so this component keeps running.
         """
         if self._controls.is_open:
             await self._release()

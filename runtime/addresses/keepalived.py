@@ -83,8 +83,9 @@ class Keepalived:
         return self._find(self._started_pid) is not None
 
     def _find(self, pid_file: Path) -> int | None:
-        """Return the pid from the file, or None if that process has exited or the pid now belongs to another
-        program.
+        """Return the pid from the file.
+
+        Return None if that process has exited, or if the pid now belongs to another program.
         """
         try:
             pid = int(pid_file.read_text())

@@ -40,8 +40,9 @@ class Link(Struct, frozen=True):
     addresses: tuple[ipaddress.IPv4Interface | ipaddress.IPv6Interface, ...]
 
     def find_subnet(self, address: Address) -> Subnet | None:
-        """Return the narrowest subnet that contains the address. Host addresses, such as floating ones, do not
-        count.
+        """Return the narrowest subnet that contains the address.
+
+        Host addresses, such as floating ones, do not count.
         """
         subnets = (each.network for each in self.addresses if address in each.network)
         return min((each for each in subnets if each.num_addresses > 1), key=_count_addresses, default=None)

@@ -203,9 +203,7 @@ class NodeBuilder:
         return digest_in(self._pulls.name_on_engine(request.images[0], request.namespace))
 
     async def _check_image(self, engine: DockerBuilds, image: str, namespace: str) -> None:
-        """Raise BuildFailed if the engine has `image` but the containers of `namespace` would not be allowed to use
-        it.
-        """
+        """Raise BuildFailed if the engine has `image`, but containers of `namespace` may not use it."""
         if image.startswith(f"{self._door.address}/"):
             found = parse_repository_path(image.removeprefix(f"{self._door.address}/"))
             if found is None or found[0] != namespace:

@@ -120,8 +120,9 @@ class DataDelivery:
                     await self._remove(key)
 
     def _latest(self, task_id: str, settings: ContainerSettings) -> ContainerSettings:
-        """Return the container's current settings, since its secrets may have new versions since the task was
-        placed.
+        """Return the container's current settings.
+
+        Its secrets may have received new versions since the task was placed.
         """
         task = self._fsm.state.tasks.get(task_id)
         if task is None:
@@ -200,8 +201,9 @@ class DataDelivery:
     async def _update(
         self, task_id: str, node_id: str, state: State, container: Callable[[str], ContainerState | None]
     ) -> bool:
-        """Update one task's files, and return whether work remains that no change of the cluster's state will
-        trigger.
+        """Update one task's files.
+
+        Return whether work remains that no change of the cluster's state will trigger.
         """
         if task_id in self._lent:
             return False

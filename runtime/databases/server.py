@@ -312,7 +312,7 @@ class Server:
         await self._session.ask(f"SELECT pg_cancel_backend(pid) FROM {_WAITERS} AND {_WAITER} IN ({keys})")
 
     async def require(self, standby: str) -> None:
-        """Persistently set the synchronous standby that commits wait for. "" means none."""
+        """Set the synchronous standby that commits wait for, and persist the setting. "" means none."""
         await self._write(settings.HIVEMIND_CONF, settings.render_hivemind_conf(standby))
         await self._include_own()
 
@@ -351,8 +351,9 @@ class Server:
     # -- slots
 
     async def _find_slot(self, name: str) -> int | None:
-        """Return the WAL position that the slot retains from, or None if it is missing or has exceeded the size
-        limit.
+        """Return the WAL position from which the replication slot retains data.
+
+        Return None if the slot is missing or has exceeded the size limit.
         """
         text = await self._session.ask(
             f"SELECT restart_lsn - '0/0' FROM pg_replication_slots WHERE slot_name = '{name}' AND wal_status <> 'lost'"

@@ -90,8 +90,9 @@ class PortWait(Struct, frozen=True, kw_only=True):
         return sorted(seen if self.is_postgres else seen & {POSTGRES_PORT})
 
     def describe(self, seen: frozenset[int] = frozenset(), *, is_rejecting: bool = False) -> Verdict:
-        """Return the verdict to show while waiting. `is_rejecting` means that PostgreSQL listens but is still
-        starting.
+        """Return the verdict to show while waiting.
+
+        `is_rejecting` means that PostgreSQL listens but is still starting.
         """
         closed = self.list_postgres_ports(seen) if is_rejecting else self.ports - seen
         reason = describe_closed(self.replica, closed, is_late=False)

@@ -21,8 +21,9 @@ Download: TypeAlias = AbstractAsyncContextManager[AsyncIterator[bytes]]
 
 
 class Chunk(Struct, frozen=True, omit_defaults=True):
-    """A frame with one chunk of an archive. The last frame has either `end`, or the `problem` that broke the
-    transfer.
+    """A frame with one chunk of an archive.
+
+    The last frame has either `end`, or the `problem` that broke the transfer.
     """
 
     data: bytes = b""

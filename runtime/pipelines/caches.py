@@ -85,8 +85,9 @@ class CacheCleaner:
             await self._fsm.wait_for_change(pipelines=pipelines)
 
     async def _delete_obsolete(self) -> None:
-        """Delete obsolete caches, retrying until it works: a deleted pipeline's last container may take a moment to
-        exit.
+        """Delete obsolete caches, retrying until it works.
+
+        A deleted pipeline's last container may take a moment to exit.
         """
         backoff = Backoff(first_s=1.0, last_s=60.0)
         while True:

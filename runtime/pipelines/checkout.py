@@ -162,8 +162,9 @@ class Repository:
         return Commit(hash=hash_, message=message[:200], author=author[:200])
 
     async def check_out_sparse(self, ref: str, folder: Path, patterns: Sequence[str]) -> str:
-        """Check out only the files of `ref` that match `patterns` into the empty `folder`, and return the commit's
-        hash.
+        """Check out the files of `ref` that match `patterns` into the empty `folder`.
+
+        Return the commit's hash.
 
         The patterns have the syntax of ``.gitignore``. Most servers then send no other files. Also raises OSError.
         """

@@ -197,8 +197,9 @@ class Execution:
         await deploy(self._pipeline, self._run, built, self._tools, self._progress)
 
     async def _scan(self, image: BuiltImage) -> None:
-        """Scan the image for vulnerabilities if required. Security policies use the result when the image is
-        deployed.
+        """Scan the image for vulnerabilities if required.
+
+        Security policies use the result when the image is deployed.
         """
         if not self._tools.needs_scan(self._pipeline.namespace):
             return

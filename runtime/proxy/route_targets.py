@@ -93,8 +93,9 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def name(self) -> str:
-        """The target's name in the proxy's configuration, metrics and log. `parse_target_app` extracts the app from
-        it.
+        """The target's name in the proxy's configuration, metrics and log.
+
+        `parse_target_app` extracts the app from it.
         """
         if self.app == API:
             return "api"

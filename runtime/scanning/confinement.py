@@ -30,7 +30,7 @@ class Confinement(Struct, frozen=True):
 
 
 def get_nobody_ids() -> tuple[int, int]:
-    """Return the UID and GID of the unprivileged user `get_nobody_ids`."""
+    """Return the UID and GID of the unprivileged user `nobody`."""
     try:
         user = pwd.getpwnam("nobody")
     except KeyError:

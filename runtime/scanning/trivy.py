@@ -1,6 +1,6 @@
 """Runs the Trivy scanner on local files, without the engine's socket or the daemon's privileges.
 
-Trivy parses untrusted images. It therefore runs as `get_nobody_ids` if the daemon is root, in its own directory, with
+Trivy parses untrusted images. It therefore runs as `nobody` if the daemon is root, in its own directory, with
 time and memory limits, and at low priority. Only database downloads have network access.
 """
 

@@ -22,8 +22,9 @@ class FailureSink(Protocol):
     """
 
     def add(self, unit: str, error: BaseException, *, lasting: bool) -> None:
-        """Record an error. A `lasting` error is shown until `clear` is called; others expire once they stop
-        recurring.
+        """Record an error.
+
+        A `lasting` error is shown until `clear` is called; others expire once they stop recurring.
         """
 
     def clear(self, unit: str) -> None:

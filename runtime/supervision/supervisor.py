@@ -21,7 +21,7 @@ class Component(Struct, frozen=True):
         run: does the work, and must be safe to call again after an error at any point. If it has a `task_status`
             parameter, the next component starts only after this one has started or failed.
         optional: whether the component is skipped in safe mode.
-        outbound: whether the component acts on systems outside the cluster, and so is skipped in a restore rehearsal.
+        outbound: whether the component acts on systems outside the cluster, and so is skipped in a recovery dry run.
     """
 
     name: str

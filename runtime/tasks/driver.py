@@ -298,8 +298,9 @@ class TaskDriver:
         return await self._operations.perform(turn, lambda progress: self._feed(lifecycle, progress))
 
     async def _run_pre_stop(self, task_id: str, stop: Stop, action: Action) -> Stop:
-        """Run the pre-stop hook, and return `stop` with the remaining grace period. A failure does not prevent the
-        stop.
+        """Run the pre-stop hook, and return `stop` with the remaining grace period.
+
+        A failure does not prevent the stop.
         """
         assert stop.grace_s is not None
         started_at_s = trio.current_time()

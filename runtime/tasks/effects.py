@@ -91,8 +91,9 @@ class Cancel(Struct, frozen=True):
 
 
 class RetryAt(Struct, frozen=True):
-    """Feed the input `TimerFired` at time `at_s` on the lifecycle's clock. Timers are never cancelled; stale ones are
-    harmless.
+    """Feed the input `TimerFired` at time `at_s` on the lifecycle's clock.
+
+    Timers are never cancelled; stale ones are harmless.
     """
 
     at_s: float

@@ -107,8 +107,9 @@ class Observations:
         self._probed, self._checks_listeners = None, None
 
     def on_listeners_checked(self, status: TaskStatus, result: Listening) -> TaskStatus:
-        """Return `status` updated with a listener check's result. A replica that has ever listened counts as a
-        server.
+        """Return `status` updated with a listener check's result.
+
+        A replica that has ever listened counts as a server.
         """
         self._inferred = None if self._has_waited else result.waiting
         self._has_waited = self._inferred is None

@@ -84,8 +84,9 @@ class StatusReporter:
         self._send_in(self._batch_s if is_urgent else self._progress_batch_s)
 
     def _has_new_network(self, task_id: str, containers: Mapping[str, TaskStatus]) -> bool:
-        """Return whether the replica has a new address, which the cluster must know before init containers can use
-        DNS.
+        """Return whether the replica has a new address.
+
+        The cluster must know the address before init containers can use DNS.
         """
         task = self._fsm.state.tasks.get(task_id)
         return (

@@ -108,8 +108,9 @@ class UsageStore:
         self._drop_old(slot)
 
     def forget_deleted(self, exists: Callable[[Owner], bool]) -> None:
-        """Drop the history of deleted apps and jobs, except for the `MAX_DELETED_CONTAINERS` most recently sampled
-        containers.
+        """Drop the history of deleted apps and jobs.
+
+        The `MAX_DELETED_CONTAINERS` most recently sampled containers keep theirs.
 
         Otherwise, where each deploy or job has a new name, they would displace the history of running containers.
         """

@@ -3,8 +3,7 @@
 archives/          volume archives: compressed, optionally encrypted tar streams
 backups/           scheduled backups of this node's volumes, as file archives or database dumps
 copying/           local copies of volume data: snapshots before updates, undo copies and moves into the storage pool
-fence/             fencing for replicated volumes: blocks a writer's traffic when its lease expires, to prevent split
-                   brain
+fence/             fencing: blocks a volume writer's traffic when its lease expires, to prevent split brain
 folders/           volumes of type `folder`: read-only files that any node can mount
 kept/              inspects and recovers the unreplicated files that a failover left on a volume's former writer
 layers/            data in containers' writable layers: detection, and transfer into volumes
@@ -12,13 +11,12 @@ mirrors/           replicates volumes to other nodes with btrfs snapshots
 mounting/          preparation of a container's mounts before it starts
 pool/              this node's storage pool: a btrfs file system in which each pooled volume is a subvolume
 sync/              synchronisation of a client's folder into a volume
-browsing.py        Lists, reads and writes individual files in a volume that containers may be using
+browsing.py        lists, reads and writes individual files in a volume that containers may be using
 cleaner.py         syncs the cluster's records of volume copies with this node's engine, and deletes discarded copies
 data.py            operations on the data of this node's volumes: measuring usage, backup, restore, copy and file access
 directories.py     replaces the contents of a volume's directory atomically
 disk_errors.py     translates disk and archive errors into volume errors
-gateway.py         provides access to volume data on any node: directly on this node, and through peer services on
-                   others
+gateway.py         accesses volume data on any node: directly on this node, and through peer services on others
 inventory.py       compares this node's engine volumes with the cluster's records of volume copies
 results.py         result types and errors for operations on volume data, on this node or through the volume gateway
 sizes.py           measures the size of volume data

@@ -177,8 +177,9 @@ class ServiceSpecs:
                 yield from (Unapplied(kind="volume", service=name, name=it) for it in sorted(volumes - mounted))
 
     def add_routes(self) -> None:
-        """Add the routes from the settings. Each inherits the access guards of the route whose requests it takes
-        over.
+        """Add the routes from the settings.
+
+        Each inherits the access guards of the route whose requests it takes over.
         """
         apps = self.apps
         given = {route.key: route for spec in apps.values() for route in spec.routes}
@@ -215,8 +216,9 @@ class ServiceSpecs:
             self._keep_guarded(route)
 
     def _keep_guarded(self, orphan: HttpRoute) -> None:
-        """Keep the access guards of a saved route whose service is gone, if a shorter path's route would now serve
-        it.
+        """Keep the access guards of a saved route whose service is gone.
+
+        This applies if a route with a shorter path would now serve its requests.
         """
         owners = {route.key: name for name, spec in self.apps.items() for route in spec.routes}
         serving = find_serving({route.key: route for spec in self.apps.values() for route in spec.routes}, orphan)
@@ -238,9 +240,7 @@ class ServiceSpecs:
             yield from (Unapplied(kind="domain", service=name, name=name_route(route)) for route in lost)
 
     def add_values(self, absent_databases: Collection[str]) -> None:
-        """Add the variables, resource limits and replica counts, and the URLs of the add-on databases that are
-        present.
-        """
+        """Add the variables, resource limits, replica counts and the URLs of existing add-on databases."""
         for name in filter(self.has_service, sorted(self._settings.services)):
             self._add_variables(name)
             self._add_resources(name)
@@ -306,8 +306,9 @@ class ServiceSpecs:
                     )
 
     def _find_clients(self, added: AddedDatabase) -> set[str]:
-        """Return a database's clients: its services, the services that extend them, and the migrations they wait
-        for.
+        """Return the services that are clients of a database.
+
+        These are its own services, the services that extend them, and the migrations that they wait for.
         """
         others, found = self.specs.keys() - self._settings.databases.keys(), set[str]()
         if added.services is None:

@@ -4,15 +4,13 @@ The resulting apps carry the label ``hivemind.stack``, so every app feature work
 on stacks are in `api/stacks`.
 
 extensions/          the `x-hivemind` extension fields of compose files
-loader/              loads compose projects as ``docker compose config`` does, including the contents of their local
-                     files
+loader/              loads compose projects as ``docker compose config`` does, including their local files
 stored/              the compose files that are stored with a stack, and how they are rendered again without the client
 traefik/             translation of Traefik's labels and static configuration into Hivemind routes
 aliases.py           DNS aliases of the services in a compose project
 devices.py           translates `devices`, `gpus` and the device reservations of a compose service
 files.py             API types that carry a compose file as text, together with the files that it refers to
-model.py             structs for the output of ``docker compose config --format json``, limited to what Hivemind
-                     supports
+model.py             structs for the supported part of the output of ``docker compose config --format json``
 networks.py          maps the networks of a compose project, and their members, to cluster networks
 partial_deploys.py   summarises the compose services that a partial deploy (`--only`) leaves out
 project.py           translates a compose project into a stack's apps, jobs, volumes, secrets and configs

@@ -1,4 +1,7 @@
-"""Handles a site that is configured for a path below the root, where its pages would not find their scripts."""
+"""Handles a static site that is configured for a base path such as /project/, but will be served at /.
+
+Unless the base path is overridden in the build, the site's pages would not find their scripts.
+"""
 
 from __future__ import annotations
 
@@ -16,20 +19,24 @@ _ENDS_WITH_VITE = re.compile(r"\bvite build\Z")
 
 
 class BasePath(Struct, frozen=True, kw_only=True):
-    """What the build script gets, so that the site works at the root: an `assignment` before it, or `flags`."""
+    """An override that builds a site for /: a variable `assignment` before the build script, or `flags` after it."""
 
     assignment: str = ""
     flags: str = ""
     warnings: tuple[str, ...] = ()
 
     def make_command(self, manager: str, script: str) -> str:
-        """Return the command that runs a script of package.json."""
+        """Return the command that runs a script of package.json with this override."""
         separator = "--" if self.flags and manager == "npm" else ""
         return " ".join(filter(None, (self.assignment, manager, "run", script, separator, self.flags)))
 
 
 def plan_base_path(builder: str, configuration: str, package: Package, inputs: DetectionInputs) -> BasePath:
-    """Override a base that is evidently for GitHub Pages, and warn of any other, which may be for a CDN or a route."""
+    """Return the override and the warnings for a site's configured base path.
+
+    A base path that is evidently for GitHub Pages is overridden where possible. Any other gets only a warning, because
+    it may be meant for a CDN or a route.
+    """
     homepage, script = str(package.homepage or ""), package.get_script("build")
     if builder == "react-scripts":
         place, base, command = "`homepage` in package.json", homepage, "PUBLIC_URL=/ react-scripts build"

@@ -1,4 +1,4 @@
-"""Recognises a compose file that is meant for development, such as one with only a database for the application."""
+"""Detects a compose file that is meant for development, such as one that runs a database but not the application."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _PRODUCTION_FILES = tuple(
 
 
 def warn_of_production_file(folder: Folder, files: Sequence[Path]) -> list[str]:
-    """Return a warning if the folder has a compose file for production, and `files` include none."""
+    """Return a warning if the folder has a compose file for production, but `files` do not include one."""
     name = folder.find(*_PRODUCTION_FILES)
     if not name or any(file.name in _PRODUCTION_FILES for file in files):
         return []
@@ -38,7 +38,7 @@ def warn_of_production_file(folder: Folder, files: Sequence[Path]) -> list[str]:
 
 
 def warn_of_development_servers(document: Mapping[str, Any]) -> list[str]:
-    """Return a warning for each service of a loaded compose project that is built, and runs a development server."""
+    """Return a warning for each compose service that is built from source and runs a development server."""
     warnings = []
     for name, service in document["services"].items():
         command = service.get("command") or ""

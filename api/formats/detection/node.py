@@ -203,7 +203,10 @@ def _describe_builder(
 
 
 def _describe_server(folder: Folder, package: Package, inputs: DetectionInputs, start: str, port: int | None) -> Recipe:
-    """`port` is the fixed port of a workspace's package, if `start` runs one."""
+    """Return the build recipe for a Node project that runs as a server, with the command `start`.
+
+    `port` is the hard-coded port of the workspace package that `start` runs, if there is one.
+    """
     script = _resolve_start(package, start)
     adapters = sveltekit.list_replaced_adapters(package) if _STARTS_SVELTEKIT.search(script) else []
     after_install = sveltekit.make_adapter_command(package) if adapters else ""
@@ -242,12 +245,12 @@ def _find_port(folder: Folder, script: str) -> int | None:
 
 
 def _read_members(folder: Folder, package: Package) -> dict[str, Package]:
-    """Return the packages of the workspace by their folders."""
+    """Return the packages of the workspace, keyed by folder."""
     return {posixpath.dirname(name): each for name, each in read_members(folder, package)[0].items()}
 
 
 def _builds_only_members(folder: Folder, package: Package, members: Mapping[str, Package]) -> bool:
-    """Return whether a workspace's build evidently leaves no site in its root."""
+    """Return whether a workspace's build evidently builds only its packages, and produces no site in its root."""
     steps = ("prebuild", "postbuild", "heroku-postbuild")
     if not (members and _BUILDS_MEMBERS.fullmatch(package.get_script("build"))) or any(map(package.get_script, steps)):
         return False
@@ -258,7 +261,10 @@ def _builds_only_members(folder: Folder, package: Package, members: Mapping[str,
 
 
 def _find_member_start(folder: Folder, package: Package, inputs: DetectionInputs) -> tuple[str, int | None]:
-    """Return the command and the fixed port of a workspace's only application; "" unless it has exactly one server."""
+    """Return the start command and hard-coded port of a workspace's only application.
+
+    The command is "" unless the workspace has exactly one server.
+    """
 
     def is_application(place: str, member: Package) -> bool:
         # Libraries are built with Vite, too, but have no page.

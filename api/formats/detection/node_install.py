@@ -96,7 +96,7 @@ def plan_installation(
     """Plan the steps that install a project's dependencies. Raises DetectionError.
 
     Args:
-        commands: those that the services run.
+        commands: the commands that the services run.
         after_install: a further command for the dependency layer.
     """
     version = _choose_version(folder, package)

@@ -52,7 +52,7 @@ _STARTS_STREAMLIT = re.compile(r"""streamlit\.web|["']streamlit["', ]{1,5}run"""
 
 
 class _Server(Struct, frozen=True, kw_only=True):
-    """How to start a project.
+    """The command that starts a Python project's server, and its prerequisites.
 
     Attributes:
         needs: the requirements for the command, by library. Those that the project does not list are added.

@@ -1,4 +1,4 @@
-"""Builds a SvelteKit project as a Node server, although its adapter is for a hosting platform."""
+"""Builds a SvelteKit project as a Node server, even if it is configured with a hosting platform's adapter."""
 
 from __future__ import annotations
 
@@ -8,14 +8,21 @@ from api.formats.detection.node_install import Package
 
 _NODE_ADAPTER = "@sveltejs/adapter-node"
 _NODE_ADAPTER_VERSIONS = {"2": "5.5.8"}
-"""By major version of SvelteKit. Pinned, so that an unchanged commit keeps building."""
+"""The version of adapter-node for each major version of SvelteKit. Pinned, so that a commit keeps building."""
 _PORTABLE_ADAPTERS = ("@sveltejs/adapter-auto", "@sveltejs/adapter-vercel", "@sveltejs/adapter-netlify")
-"""Their platforms run Node. Code for others, such as Cloudflare, usually needs that platform's bindings."""
+"""The adapters that adapter-node can replace, because their platforms run Node.
+
+Code for other platforms, such as Cloudflare, usually needs that platform's bindings.
+"""
 _FOLDER = "/home/app/adapter"
 
 
 def list_replaced_adapters(package: Package) -> list[str]:
-    """Return the adapters that the build replaces with adapter-node; none if the project has its own, or cannot."""
+    """Return the project's adapters that the build replaces with adapter-node.
+
+    The list is empty if the project already has adapter-node or adapter-static, or if its SvelteKit version is not
+    supported.
+    """
     libraries = package.libraries
     has_own = _NODE_ADAPTER in libraries or "@sveltejs/adapter-static" in libraries
     return (
@@ -24,8 +31,8 @@ def list_replaced_adapters(package: Package) -> list[str]:
 
 
 def make_adapter_command(package: Package) -> str:
-    """Return the command that installs adapter-node in place of those adapters, so that no source needs a change."""
-    # The adapter takes its peer, SvelteKit, from the project.
+    """Return the command that installs adapter-node under the replaced adapters' names, so no source must change."""
+    # The adapter uses the project's SvelteKit as its peer dependency.
     flags = f"--prefix {_FOLDER} --legacy-peer-deps --no-audit --no-fund"
     install = f"npm install {flags} {_NODE_ADAPTER}@{_choose_version(package)}"
     links = (

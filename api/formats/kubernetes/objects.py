@@ -521,8 +521,9 @@ class PolicyPort(_Object, frozen=True, kw_only=True):
 
 
 class PolicyRule(_Object, frozen=True, kw_only=True):
-    """A NetworkPolicy rule. Ingress rules list their sources in `from_`, and egress rules their destinations in
-    `to`.
+    """A NetworkPolicy rule.
+
+    Ingress rules list their sources in `from_`, and egress rules their destinations in `to`.
     """
 
     from_: list[PolicyPeer] | None = field(default=None, name="from")

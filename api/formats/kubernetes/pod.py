@@ -138,8 +138,9 @@ class PodTranslator:
                 yield f"{_translate_node_label(each.key)} {_CHOICES[each.operator]} ({', '.join(each.values or ())})"
 
     def _map_ports(self, containers: Sequence[Container]) -> list[dict[str, Any]]:
-        """Return the ports of all containers, which share one address. Only the first port with a given name keeps
-        it.
+        """Return the ports of all containers, which share one address.
+
+        Only the first port with a given name keeps it.
         """
         ports: list[dict[str, Any]] = []
         names: set[tuple[str, str]] = set()

@@ -35,8 +35,9 @@ class Images:
         self.facts: dict[str, ImageFacts] = {}
 
     async def read(self, wanted: DesiredObjects) -> None:
-        """Read the images of `wanted` into `facts`. A tag that the stack already runs resolves to the running
-        digest.
+        """Read the images of `wanted` into `facts`.
+
+        A tag that the stack already runs resolves to the running digest.
         """
         call, stack = self._call, self._stack
         apps = [app for app in wanted.apps.values() if app.image not in self.facts]

@@ -5,7 +5,6 @@ leaving.py           checks whether a node may leave the cluster, and warns abou
 machine_progress.py  authenticates and records the installation progress that a new cloud machine reports
 machine_request.py   builds the Raft command that creates a cloud machine, together with its join token
 reboots.py           queries for rolling reboots: the current run, and how many volume copies are available
-resumption.py        prevents a node drain or cordon from stranding replicas that a restore, deploy or similar operation
-                     stops
+resumption.py        keeps a drain or cordon from stranding replicas that a restore or other operation has stopped
 stranded.py          explains stranded tasks, whose volume data is on a node that cannot run them, and suggests remedies
 """

@@ -9,8 +9,9 @@ from consensus.store.tenancy import find_limited_tenant
 
 
 class TenantRunSlots:
-    """Tracks each tenant's run slot. A tenant with a CPU or memory quota may have one run using containers at a
-    time.
+    """Tracks each tenant's run slot.
+
+    A tenant with a CPU or memory quota may have one run using containers at a time.
     """
 
     def __init__(self, state: State) -> None:

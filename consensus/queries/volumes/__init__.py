@@ -6,19 +6,14 @@ damage.py             computes alerts about corrupted volume data from the repor
 data_holds.py         data holds, which protect a database that is accidentally writing outside its volumes
 data_transfers.py     decides which newly mounted volumes are filled with the files of the replica being replaced
 databases.py          queries about managed PostgreSQL databases: WAL streaming, WAL archives and major versions
-durable_responses.py  queries for routes with `durable_responses`, which delay a response until its writes are on a
-                      mirror
-failover_losses.py    describes the writes that a volume failover left behind on the former writer, for one alert per
-                      stack
-mirror_quota.py       computes the extra storage that volume mirrors and in-use automatic snapshots add to a tenant's
-                      quota usage
-pool_moves.py         decides which first starts and rollouts wait for a volume to move into the node's btrfs storage
-                      pool
+durable_responses.py  routes with `durable_responses`, which delay a response until its writes are on a mirror
+failover_losses.py    describes the writes that a failover left on the former writer, for one alert per stack
+mirror_quota.py       computes the storage that mirrors and in-use automatic snapshots add to a tenant's usage
+pool_moves.py         decides which first starts and rollouts wait for a volume to move into the btrfs storage pool
 replica_volumes.py    queries about per-replica volumes, such as `data-2` for the second replica of an app
 update_snapshots.py   queries about the volume snapshots taken automatically before app updates
 volume_groups.py      queries about replicated volumes: their groups, policies, storage pools and failover conditions
 volume_moves.py       explains which replicated volumes still depend on a node that is being drained, removed or deleted
 volume_sharing.py     distinguishes two apps that intentionally share a volume from one app taking it over from another
-writers.py            enforces the single-writer rule for volumes: decides which tasks may write to a volume at the same
-                      time
+writers.py            enforces the single-writer rule: decides which tasks may write to a volume at the same time
 """

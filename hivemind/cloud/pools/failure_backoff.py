@@ -1,7 +1,7 @@
 """Compute a node pool's backoff after failed machines. Does no I/O.
 
 A machine fails if the provider rejects it, if it never joins, or if its node stays lost. A failure counts until a later
-machine of the pool works, the pool is changed, or a day has passed (`Pace.remember_s`).
+machine of the pool works, the pool is changed, or a day has passed (`MachineTimings.remember_s`).
 """
 
 from __future__ import annotations

@@ -4,8 +4,7 @@ backup_target_watch.py  alerts when another cluster writes to the target of one 
 crashes.py              detects that this node's daemon is in a crash loop, and raises an alert
 failure_reporter.py     keeps an alert raised for each failing component of this daemon
 memory_watch.py         alerts when the kernel's out-of-memory killer has killed a process on this node
-mirror_watch.py         alerts on replication lag: watches the mirrors (replicas on other nodes) of the volumes this
-                        node writes
+mirror_watch.py         alerts when the mirrors (replicas on other nodes) of this node's volumes lag behind
 node_metrics.py         registers the metrics of all of a node's components
 problem_reporter.py     keeps an alert raised for each kind of persistent problem in this daemon
 volume_watch.py         keeps an alert raised for each volume that is full or nearly full on this node

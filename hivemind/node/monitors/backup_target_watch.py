@@ -106,7 +106,7 @@ class BackupTargetWatch:
         if state.volumes[schedule.spec.volume].node_id != self._node_id:
             return
         at_s = None
-        # A suspended schedule only reads, as in the rehearsal of a restore.
+        # A suspended schedule only reads, as in the dry run of a recovery.
         if not schedule.spec.suspended:
             try:
                 with trio.fail_after(_LISTING_S):

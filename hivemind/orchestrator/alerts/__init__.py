@@ -1,13 +1,10 @@
 """Alerts that the leader derives from the cluster state.
 
-address_watch.py          monitors floating IP addresses on a LAN from the leader, by polling the nodes that may hold
-                          each one
+address_watch.py          monitors floating IP addresses on a LAN, by polling the nodes that may hold each one
 failure_alerts.py         raises and resolves alerts about failing apps, failed rollouts, and lost or degraded nodes
 image_alerts.py           raises alerts when a vulnerability database update reveals policy violations in running images
 job_alerts.py             raises alerts about scheduled jobs whose runs fail or cannot start
-misplaced_data_alerts.py  raises an alert when a database writes its data outside its volumes, where a replacement would
-                          lose it
-owner_alerts.py           raises an alert for each automated object that has stopped because it has no owner with enough
-                          permissions
+misplaced_data_alerts.py  raises an alert when a database writes its data outside its volumes
+owner_alerts.py           raises an alert for each automation that has stopped for lack of an authorized owner
 reference_alerts.py       raises an alert for each app and job whose spec has an unresolved secret reference
 """

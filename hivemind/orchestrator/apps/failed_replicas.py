@@ -27,8 +27,9 @@ _ALERT_LINES, _ALERT_LINE_LENGTH = 3, 200
 
 
 async def with_failed_replicas(command: AdvanceDeployment, state: State, last_lines: LastLines) -> AdvanceDeployment:
-    """Attach the last log lines of up to `MAX_REPORTED_REPLICAS` failing replicas to a command that fails a
-    deployment.
+    """Attach the last log lines of failing replicas to a command that fails a deployment.
+
+    At most `MAX_REPORTED_REPLICAS` replicas are included.
     """
     deployment = state.deployments.get(command.deployment_id)
     app = None if deployment is None else state.apps.get(deployment.app)

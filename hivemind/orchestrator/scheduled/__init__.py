@@ -3,12 +3,9 @@
 backups.py             starts scheduled volume backups, retries failed ones, and fails those whose node is lost
 jobs.py                starts the scheduled runs of jobs, raises their alerts, and prunes the oldest finished runs
 pipeline_schedules.py  starts the runs of CI/CD pipelines that have a cron schedule
-pipelines.py           assigns CI/CD pipeline runs to nodes, and ends a run once its app's deployment has succeeded or
-                       failed
-previews.py            advances pull request previews: starts waiting ones, ends expired ones, and empties their
-                       namespaces
+pipelines.py           assigns CI/CD pipeline runs to nodes, and ends a run once its deployment has ended
+previews.py            starts waiting pull request previews, ends expired ones, and empties their namespaces
 rewinding.py           rewinds job, backup and pipeline schedules that a wrong clock has advanced into the future
 runs.py                starts the task attempts of job and hook runs, until each run has completed or timed out
-verifications.py       schedules backup verification, which reads back a volume's newest backup according to
-                       `verify_schedule`
+verifications.py       schedules the verification of each volume's newest backup, according to `verify_schedule`
 """

@@ -23,7 +23,10 @@ from hivemind.orchestrator.scheduler.filters import (
 
 
 def explain_unschedulable(state: State, app: App, revision: int) -> str:
-    """Why no node can run a task of `revision`; "" if an empty node could run it, or if there are no nodes yet."""
+    """Explain why no node could ever run a task of `revision`.
+
+    Return "" if a node could run the task if it were empty, or if there are no nodes yet.
+    """
     if why := explain_unrunnable_image(state, state.specs[app.name, revision]):
         return why
     demand = Demand.of(state.specs[app.name, revision], frozenset(), architecture=app.architectures.get(revision, ""))

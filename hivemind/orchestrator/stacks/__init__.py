@@ -1,12 +1,9 @@
 """Reconcilers for stack deploys and restores. `hivemind/stack_drivers` executes their steps.
 
-restore_forecast.py   predicts whether and where a restored stack could start, before the serving stack is stopped for
-                      it
-restore_placement.py  chooses the nodes for a stack restore's volumes: where their data is now, or else where their apps
-                      would run
+restore_forecast.py   predicts whether and where a restored stack could start, before the running one is stopped
+restore_placement.py  chooses the nodes for restored volumes: where their data is, or where their apps would run
 restores.py           decides the next step of restoring a stack from a backup
 stack_deploys.py      decides the next step of a stack deploy: start, finish, succeed, roll back or fail
 undo_copies.py        expires the old volume data that was kept for undoing a restore or a deploy
-waits.py              resumes queued operations once their conflicts have ended, and alerts about those that wait too
-                      long
+waits.py              resumes queued operations once their conflicts have ended, and alerts about long waits
 """

@@ -67,8 +67,9 @@ class Leases:
         self._low_since_s = {key: each for key, each in self._low_since_s.items() if key in state.volume_groups}
 
     def compute_end_s(self, group: VolumeGroup) -> float:
-        """Return when the writer's lease expires unless renewed. If the fence is armed, its traffic is blocked by
-        then.
+        """Return when the writer's lease expires unless renewed.
+
+        If the fence is armed, its traffic is blocked by then.
         """
         return max(self._find_last_s(group), self._began_s) + group.lease_s * CLOCK_RATIO
 

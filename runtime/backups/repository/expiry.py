@@ -173,8 +173,9 @@ class StackPrune:
     async def _remove_objects(
         self, found: Inventory, released: set[str], orphans: Iterable[Orphan]
     ) -> tuple[int, set[str]]:
-        """Delete unused objects from the data folder. Return the freed bytes, and the tombstones that are still
-        needed.
+        """Delete unused objects from the data folder.
+
+        Return the freed bytes, and the tombstones that are still needed.
         """
         decided = released | found.listing.ids
         unneeded = found.objects.keys() - list_objects([*self._points, *found.listing.points])

@@ -63,8 +63,9 @@ class StackIntegrityCheck:
         }
 
     async def _read_small_objects(self, found: Inventory) -> None:
-        """Read the specs and checksums of all points, and the objects marked as damaged, which may be readable
-        again.
+        """Read the specs and checksums of all recovery points, and the objects marked as damaged.
+
+        The damaged objects may have become readable again.
         """
         points, intact = found.listing.points, dict[str, bool]()
         records = (each for point in points for each in (point.contents, *(v.sync_base for v in point.volumes)))

@@ -114,8 +114,9 @@ class StackFolders:
     scratch: Path | None
 
     async def take_inventory(self, *, reread: bool = False, with_snapshots: bool = True) -> Inventory:
-        """List manifests, tombstones and snapshots, in this order so that a concurrent prune causes no false
-        orphans.
+        """List the manifests, tombstones and snapshots.
+
+        They are listed in this order, so that a concurrent prune causes no false orphans.
         """
         listing, sizes = await self.manifests.read_all(self.name, reread=reread), await self.data.list_sizes()
         tombstones = {name for name in sizes if name.endswith((EXPIRED, FAILED)) and parse_run(name)}

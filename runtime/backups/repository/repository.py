@@ -433,8 +433,9 @@ class Repository:
         check_objects(store, point.objects, await store.list_sizes())
 
     async def read_contents(self, point: RecoveryPoint, *, salvages: bool = False) -> bytes:
-        """Return the specs and secrets that `write_point` stored. With `salvages`, fall back to the project
-        snapshot.
+        """Return the specs and secrets that `write_point` stored.
+
+        With `salvages`, fall back to the project snapshot.
         """
         if point.contents is None:
             raise RepositoryDamaged(f"recovery point {point.id} has no specs")
@@ -525,8 +526,9 @@ class Repository:
             yield await stack.enter_async_context(aclosing(iterate_in_thread(packed)))
 
     def _open_writable(self, incarnation: str, *folders: str) -> SealedStore:
-        """Open a writable folder of any incarnation. Another incarnation's folder is changed only at a user's
-        request.
+        """Open a writable folder of any incarnation.
+
+        Another incarnation's folder is changed only at a user's request.
         """
         return SealedStore(self.location, self.key, [CLUSTERS, incarnation, *folders], self.check)
 

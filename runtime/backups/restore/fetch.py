@@ -140,8 +140,9 @@ class Fetcher:
             tally.until_s = replay.chain.until_ms / 1000
 
     def _claim_space(self, copy: VolumeState, size_bytes: int, tally: FetchProgress) -> None:
-        """Reserve disk space, refusing data that would fill the disk of running apps. Concurrent fetches are
-        counted.
+        """Reserve disk space, refusing data that would fill the disk of running apps.
+
+        Concurrent fetches are counted.
         """
         pool = self._provider.pool
         # A directory with a quota reports that quota instead of its disk's size.

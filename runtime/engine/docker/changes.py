@@ -18,7 +18,7 @@ class _Change(msgspec.Struct, rename="pascal"):
 
 
 async def read_changes(container: DockerContainer) -> dict[str, bool]:
-    """Implements `Engine.list_changes`. Raises DockerError and EngineError."""
+    """Implement `Engine.list_changes`. Raises DockerError and EngineError."""
     body = bytearray()
     async with container.changes() as chunks:
         async for chunk in chunks:

@@ -209,7 +209,7 @@ async def open_log(
     until_s: float | None,
     follow: bool,
 ) -> AsyncIterator[AsyncIterator[LogLines]]:
-    """Implements `Engine.logs`. Raises DockerError on entering and EngineError while reading."""
+    """Implement `Engine.logs`. Raises DockerError on entering and EngineError while reading."""
 
     def stream(since_s: float | None, until_s: float | None, **options: Any) -> ResponseStream[Message]:
         since, until = (None if at_s is None else f"{at_s:.9f}" for at_s in (since_s, until_s))

@@ -51,7 +51,7 @@ class DockerEngineNetworks:
 
     @property
     def host(self) -> str:
-        """The engine's address, unix:///… or tcp://…"""
+        """The engine's address, which starts with `unix://` or `tcp://`."""
         return self._docker.docker_host
 
     async def find(self, name: str) -> NetworkState | None:

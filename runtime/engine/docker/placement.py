@@ -88,8 +88,9 @@ class ContainerPlacer:
         return {"CgroupParent": cgroup_parent(placement), **pids}
 
     async def start(self, container: DockerContainer) -> None:
-        """Start a container, and verify once that it is in the parent cgroup that the daemon sees. Raises
-        DockerError.
+        """Start a container, and verify once that it is in the parent cgroup that the daemon sees.
+
+        Raises DockerError.
         """
         parent = (await self._prepare(Reserve.ensure)).get("CgroupParent")
         await container.start()

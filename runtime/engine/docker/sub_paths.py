@@ -45,7 +45,7 @@ async def _convert_to_bind(docker: Docker, mount: Mount) -> Mount:
 
 
 async def make_directory(docker: Docker, volume: VolumeState, path: str, image: str) -> None:
-    """Implements `Engine.make_directory`. Raises DockerError, too."""
+    """Implement `Engine.make_directory`. Raises DockerError, too."""
     if is_reachable(volume):
         await anyio.to_thread.run_sync(make_sub_directory, Path(volume.path), path)
     elif mounts_sub_paths(docker):

@@ -26,11 +26,17 @@ class DockerSystem:
         self._connection = connection
 
     async def info(self) -> dict[str, Any]:
-        """Return information about the engine and its machine. GET /info"""
+        """Return information about the engine and its machine.
+
+        Calls GET /info.
+        """
         return await self._connection.json(dict[str, Any], "GET", "/info")
 
     async def ping(self) -> str:
-        """Ping the engine on a new connection. Returns its newest API version, "" if it sends none. GET /_ping"""
+        """Ping the engine on a new connection. Returns its newest API version, "" if it sends none.
+
+        Calls GET /_ping.
+        """
         answer = await self._connection.request("GET", PING, timeout_s=_PING_TIMEOUT_S)
         return answer.header("Api-Version")
 
@@ -71,11 +77,17 @@ class Docker:
         return self._connection.is_podman
 
     async def version(self) -> dict[str, Any]:
-        """Return the versions of the engine and its components. GET /version"""
+        """Return the versions of the engine and its components.
+
+        Calls GET /version.
+        """
         return await self._connection.json(dict[str, Any], "GET", "/version")
 
     async def auth(self, **credentials: str) -> dict[str, Any]:
-        """Check registry credentials (username, password, serveraddress). POST /auth"""
+        """Check registry credentials (username, password, serveraddress).
+
+        Calls POST /auth.
+        """
         return await self._connection.json(dict[str, Any], "POST", "/auth", json=credentials)
 
     async def close(self) -> None:

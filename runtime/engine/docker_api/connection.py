@@ -152,8 +152,9 @@ class EngineConnection:
     async def upgrade(
         self, path: str, *, params: Params | None = None, json: Any = None, headers: Mapping[str, str] | None = None
     ) -> tuple[EngineResponse, NetworkStream]:
-        """POST with `Connection: Upgrade`. Returns the response, which the caller must close, and the raw
-        connection.
+        """POST with `Connection: Upgrade`.
+
+        Returns the response, which the caller must close, and the raw connection.
         """
         answer = await self.open(
             "POST", path, params=params, json=json, headers={**_UPGRADE_HEADERS, **(headers or {})}

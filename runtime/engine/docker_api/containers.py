@@ -22,25 +22,37 @@ class DockerContainers:
         self._connection = connection
 
     async def list(self, **params: Any) -> builtins.list[DockerContainer]:
-        """List containers. `params` may have `all`, `limit`, `size` and `filters`. GET /containers/json"""
+        """List containers. `params` may have `all`, `limit`, `size` and `filters`.
+
+        Calls GET /containers/json.
+        """
         answer = await self._connection.json(builtins.list[dict[str, Any]], "GET", "/containers/json", params=params)
         return [DockerContainer(self._connection, decoded(Created, summary).id, summary) for summary in answer]
 
     async def create(self, config: Mapping[str, Any], *, name: str | None = None) -> DockerContainer:
-        """Create a container without starting it. POST /containers/create"""
+        """Create a container without starting it.
+
+        Calls POST /containers/create.
+        """
         answer = await self._connection.json(
             Created, "POST", "/containers/create", params={"name": name}, json=dict(config)
         )
         return DockerContainer(self._connection, answer.id)
 
     async def run(self, config: Mapping[str, Any], *, name: str | None = None) -> DockerContainer:
-        """Create and start a container; the image must be present. POST /containers/create, /containers/{id}/start"""
+        """Create and start a container; the image must be present.
+
+        Calls POST /containers/create and POST /containers/{id}/start.
+        """
         container = await self.create(config, name=name)
         await container.start()
         return container
 
     async def create_or_replace(self, name: str, config: Mapping[str, Any]) -> DockerContainer:
-        """Create a container, replacing any with this name. DELETE /containers/{id}, POST /containers/create"""
+        """Create a container, replacing any with this name.
+
+        Calls DELETE /containers/{id} and POST /containers/create.
+        """
         try:
             await self.container(name).delete(force=True)
         except DockerError as error:
@@ -49,7 +61,10 @@ class DockerContainers:
         return await self.create(config, name=name)
 
     async def get(self, container_id: str) -> DockerContainer:
-        """Fetch an existing container by id or name. GET /containers/{id}/json"""
+        """Fetch an existing container by id or name.
+
+        Calls GET /containers/{id}/json.
+        """
         answer = await self.container(container_id).show()
         return DockerContainer(self._connection, decoded(Created, answer).id, answer)
 
@@ -71,17 +86,26 @@ class DockerContainer:
         return self.attrs[key]
 
     async def show(self, **params: Any) -> dict[str, Any]:
-        """Return all details of the container. GET /containers/{id}/json"""
+        """Return all details of the container.
+
+        Calls GET /containers/{id}/json.
+        """
         answer = await self._connection.json(dict[str, Any], "GET", f"{self._path}/json", params=params)
         self.attrs = answer
         return answer
 
     async def start(self) -> None:
-        """Start the container; does nothing if it runs. POST /containers/{id}/start"""
+        """Start the container; does nothing if it runs.
+
+        Calls POST /containers/{id}/start.
+        """
         await self._connection.request("POST", f"{self._path}/start")
 
     async def stop(self, *, t: int | None = None, signal: str | None = None) -> None:
-        """Send a signal, kill after `t` seconds, and return once the container exited. POST /containers/{id}/stop"""
+        """Send a signal, kill after `t` seconds, and return once the container exited.
+
+        Calls POST /containers/{id}/stop.
+        """
         await self._connection.request(
             "POST",
             f"{self._path}/stop",
@@ -90,33 +114,54 @@ class DockerContainer:
         )
 
     async def restart(self, *, t: int | None = None) -> None:
-        """Stop as `stop` does, then start. POST /containers/{id}/restart"""
+        """Stop as `stop` does, then start.
+
+        Calls POST /containers/{id}/restart.
+        """
         await self._connection.request("POST", f"{self._path}/restart", params={"t": t}, timeout_s=None)
 
     async def kill(self, *, signal: str | int | None = None) -> None:
-        """Send a signal. POST /containers/{id}/kill"""
+        """Send a signal.
+
+        Calls POST /containers/{id}/kill.
+        """
         await self._connection.request("POST", f"{self._path}/kill", params={"signal": signal})
 
     async def wait(self, *, condition: str | None = None) -> dict[str, Any]:
-        """Wait for the exit; the result's `StatusCode` is the exit code. POST /containers/{id}/wait"""
+        """Wait for the exit; the result's `StatusCode` is the exit code.
+
+        Calls POST /containers/{id}/wait.
+        """
         return await self._connection.json(
             dict[str, Any], "POST", f"{self._path}/wait", params={"condition": condition}, timeout_s=None
         )
 
     async def update(self, settings: Mapping[str, Any]) -> None:
-        """Change the limits or the restart policy. POST /containers/{id}/update"""
+        """Change the limits or the restart policy.
+
+        Calls POST /containers/{id}/update.
+        """
         await self._connection.request("POST", f"{self._path}/update", json=dict(settings))
 
     async def rename(self, newname: str) -> None:
-        """Rename the container. POST /containers/{id}/rename"""
+        """Rename the container.
+
+        Calls POST /containers/{id}/rename.
+        """
         await self._connection.request("POST", f"{self._path}/rename", params={"name": newname})
 
     async def delete(self, *, force: bool = False, v: bool = False, link: bool = False) -> None:
-        """Remove the container; `force` kills it first, `v` also removes anonymous volumes. DELETE /containers/{id}"""
+        """Remove the container; `force` kills it first, `v` also removes anonymous volumes.
+
+        Calls DELETE /containers/{id}.
+        """
         await self._connection.request("DELETE", self._path, params={"force": force, "v": v, "link": link})
 
     async def resize(self, *, h: int, w: int) -> None:
-        """Set the size of the container's tty. POST /containers/{id}/resize"""
+        """Set the size of the container's tty.
+
+        Calls POST /containers/{id}/resize.
+        """
         await self._connection.request("POST", f"{self._path}/resize", params={"h": h, "w": w})
 
     def log(
@@ -156,7 +201,10 @@ class DockerContainer:
         logs: bool = False,
         tty: bool = False,
     ) -> Stream:
-        """Attach to the container's streams; `logs` first replays its output so far. POST /containers/{id}/attach"""
+        """Attach to the container's streams; `logs` first replays its output so far.
+
+        Calls POST /containers/{id}/attach.
+        """
         params = {"stdin": stdin, "stdout": stdout, "stderr": stderr, "logs": logs, "stream": True}
         return Stream(lambda: self._connection.upgrade(f"{self._path}/attach", params=params), tty=tty)
 
@@ -173,7 +221,10 @@ class DockerContainer:
         environment: Mapping[str, str] | None = None,
         workdir: str | None = None,
     ) -> Exec:
-        """Prepare a command in the container; `start()` runs it. POST /containers/{id}/exec"""
+        """Prepare a command in the container; `start()` runs it.
+
+        Calls POST /containers/{id}/exec.
+        """
         body: dict[str, Any] = {
             "Cmd": builtins.list(cmd),
             "AttachStdin": stdin,
@@ -190,16 +241,25 @@ class DockerContainer:
         return Exec(self._connection, answer.id, tty=tty)
 
     def changes(self) -> ResponseStream[Message]:
-        """Stream the paths that differ from the image, as JSON bytes in `.data`. GET /containers/{id}/changes"""
+        """Stream the paths that differ from the image, as JSON bytes in `.data`.
+
+        Calls GET /containers/{id}/changes.
+        """
         return raw_stream(lambda: self._connection.open("GET", f"{self._path}/changes"))
 
     def get_archive(self, path: str) -> ResponseStream[Message]:
-        """Stream a file or directory as a tar archive, with the bytes in `.data`. GET /containers/{id}/archive"""
+        """Stream a file or directory as a tar archive, with the bytes in `.data`.
+
+        Calls GET /containers/{id}/archive.
+        """
         params = {"path": path}
         return raw_stream(lambda: self._connection.open("GET", f"{self._path}/archive", params=params))
 
     async def put_archive(self, path: str, data: bytes | AsyncIterator[bytes]) -> None:
-        """Unpack a tar archive into a directory of the container. PUT /containers/{id}/archive"""
+        """Unpack a tar archive into a directory of the container.
+
+        Calls PUT /containers/{id}/archive.
+        """
         await self._connection.request(
             "PUT", f"{self._path}/archive", params={"path": path}, content=data, timeout_s=None
         )

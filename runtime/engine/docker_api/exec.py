@@ -95,14 +95,23 @@ class Exec:
         self._tty = tty
 
     async def inspect(self) -> dict[str, Any]:
-        """Return the command's state, including `Running`, `ExitCode` and `Pid`. GET /exec/{id}/json"""
+        """Return the command's state, including `Running`, `ExitCode` and `Pid`.
+
+        Calls GET /exec/{id}/json.
+        """
         return await self._connection.json(dict[str, Any], "GET", f"/exec/{self.id}/json")
 
     async def resize(self, *, h: int, w: int) -> None:
-        """Set the size of the command's tty. POST /exec/{id}/resize"""
+        """Set the size of the command's tty.
+
+        Calls POST /exec/{id}/resize.
+        """
         await self._connection.request("POST", f"/exec/{self.id}/resize", params={"h": h, "w": w})
 
     def start(self) -> Stream:
-        """Run the command with its streams attached. POST /exec/{id}/start"""
+        """Run the command with its streams attached.
+
+        Calls POST /exec/{id}/start.
+        """
         body = {"Detach": False, "Tty": self._tty}
         return Stream(lambda: self._connection.upgrade(f"/exec/{self.id}/start", json=body), tty=self._tty)

@@ -24,19 +24,31 @@ class DockerImages:
         self._connection = connection
 
     async def list(self, **params: Any) -> builtins.list[dict[str, Any]]:
-        """List images. `params` may have `all`, `filters` and `digests`. GET /images/json"""
+        """List images. `params` may have `all`, `filters` and `digests`.
+
+        Calls GET /images/json.
+        """
         return await self._connection.json(builtins.list[dict[str, Any]], "GET", "/images/json", params=params)
 
     async def inspect(self, name: str) -> dict[str, Any]:
-        """Return all details of an image. GET /images/{name}/json"""
+        """Return all details of an image.
+
+        Calls GET /images/{name}/json.
+        """
         return await self._connection.json(dict[str, Any], "GET", f"/images/{_quoted(name)}/json")
 
     async def history(self, name: str) -> builtins.list[dict[str, Any]]:
-        """Return the image's build history, with its layers. GET /images/{name}/history"""
+        """Return the image's build history, with its layers.
+
+        Calls GET /images/{name}/history.
+        """
         return await self._connection.json(builtins.list[dict[str, Any]], "GET", f"/images/{_quoted(name)}/history")
 
     async def distribution(self, name: str, *, auth: Mapping[str, str] | None = None) -> dict[str, Any]:
-        """Look up the image's `Descriptor` and `Platforms` in its registry. GET /distribution/{name}/json"""
+        """Look up the image's `Descriptor` and `Platforms` in its registry.
+
+        Calls GET /distribution/{name}/json.
+        """
         return await self._connection.json(
             dict[str, Any], "GET", f"/distribution/{_quoted(name)}/json", headers=_registry_auth(auth)
         )
@@ -63,17 +75,26 @@ class DockerImages:
     def push(
         self, name: str, *, tag: str | None = None, auth: Mapping[str, str] | None = None
     ) -> ResponseStream[dict[str, Any]]:
-        """Push an image. Yields progress documents. POST /images/{name}/push"""
+        """Push an image. Yields progress documents.
+
+        Calls POST /images/{name}/push.
+        """
         headers = _registry_auth(auth or {})
         path, params = f"/images/{_quoted(name)}/push", {"tag": tag, **_podman_options(name)}
         return json_stream(lambda: self._connection.open("POST", path, params=params, headers=headers))
 
     async def tag(self, name: str, repo: str, *, tag: str | None = None) -> None:
-        """Add a name to an image. POST /images/{name}/tag"""
+        """Add a name to an image.
+
+        Calls POST /images/{name}/tag.
+        """
         await self._connection.request("POST", f"/images/{_quoted(name)}/tag", params={"repo": repo, "tag": tag})
 
     async def delete(self, name: str, *, force: bool = False, noprune: bool = False) -> builtins.list[dict[str, Any]]:
-        """Delete an image. Returns what was deleted and untagged. DELETE /images/{name}"""
+        """Delete an image. Returns what was deleted and untagged.
+
+        Calls DELETE /images/{name}.
+        """
         return await self._connection.json(
             builtins.list[dict[str, Any]],
             "DELETE",
@@ -106,16 +127,25 @@ class DockerImages:
         return await self._connection.upgrade("/session", headers=headers)
 
     async def prune_builds(self, **params: Any) -> dict[str, Any]:
-        """Delete the build cache that no running build uses. POST /build/prune"""
+        """Delete the build cache that no running build uses.
+
+        Calls POST /build/prune.
+        """
         return await self._connection.json(dict[str, Any], "POST", "/build/prune", params=params, timeout_s=None)
 
     def import_image(self, data: bytes | AsyncIterator[bytes]) -> ResponseStream[dict[str, Any]]:
-        """Load an archive made by `docker save`. Yields progress documents. POST /images/load"""
+        """Load an archive made by `docker save`. Yields progress documents.
+
+        Calls POST /images/load.
+        """
         headers = {"Content-Type": "application/x-tar"}
         return json_stream(lambda: self._connection.open("POST", "/images/load", content=data, headers=headers))
 
     def export_image(self, name: str) -> ResponseStream[Message]:
-        """Stream an image as an archive for `import_image`, with the bytes in `.data`. GET /images/{name}/get"""
+        """Stream an image as an archive for `import_image`, with the bytes in `.data`.
+
+        Calls GET /images/{name}/get.
+        """
         return raw_stream(lambda: self._connection.open("GET", f"/images/{_quoted(name)}/get"))
 
 

@@ -17,22 +17,34 @@ class DockerNetworks:
         self._connection = connection
 
     async def list(self, *, filters: dict[str, Any] | None = None) -> builtins.list[dict[str, Any]]:
-        """List networks. GET /networks"""
+        """List networks.
+
+        Calls GET /networks.
+        """
         return await self._connection.json(
             builtins.list[dict[str, Any]], "GET", "/networks", params={"filters": filters}
         )
 
     async def create(self, config: dict[str, Any]) -> DockerNetwork:
-        """Create a network. POST /networks/create"""
+        """Create a network.
+
+        Calls POST /networks/create.
+        """
         answer = await self._connection.json(Created, "POST", "/networks/create", json=config)
         return DockerNetwork(self._connection, answer.id)
 
     async def inspect(self, net_specs: str) -> dict[str, Any]:
-        """Return all details of a network, by id or name. GET /networks/{id}"""
+        """Return all details of a network, by id or name.
+
+        Calls GET /networks/{id}.
+        """
         return await DockerNetwork(self._connection, net_specs).show()
 
     async def get(self, net_specs: str) -> DockerNetwork:
-        """Fetch an existing network by id or name. GET /networks/{id}"""
+        """Fetch an existing network by id or name.
+
+        Calls GET /networks/{id}.
+        """
         answer = await self._connection.json(Created, "GET", f"/networks/{quote(net_specs, safe='')}")
         return DockerNetwork(self._connection, answer.id)
 
@@ -46,17 +58,29 @@ class DockerNetwork:
         self._path = f"/networks/{quote(id_, safe='')}"
 
     async def show(self) -> dict[str, Any]:
-        """Return all details of the network. GET /networks/{id}"""
+        """Return all details of the network.
+
+        Calls GET /networks/{id}.
+        """
         return await self._connection.json(dict[str, Any], "GET", self._path)
 
     async def delete(self) -> None:
-        """Delete the network. DELETE /networks/{id}"""
+        """Delete the network.
+
+        Calls DELETE /networks/{id}.
+        """
         await self._connection.request("DELETE", self._path)
 
     async def connect(self, config: dict[str, Any]) -> None:
-        """Connect a container (`{"Container": id}`). POST /networks/{id}/connect"""
+        """Connect a container (`{"Container": id}`).
+
+        Calls POST /networks/{id}/connect.
+        """
         await self._connection.request("POST", f"{self._path}/connect", json=config)
 
     async def disconnect(self, config: dict[str, Any]) -> None:
-        """Disconnect a container (`{"Container": id}`). POST /networks/{id}/disconnect"""
+        """Disconnect a container (`{"Container": id}`).
+
+        Calls POST /networks/{id}/disconnect.
+        """
         await self._connection.request("POST", f"{self._path}/disconnect", json=config)

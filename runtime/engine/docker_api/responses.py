@@ -92,7 +92,7 @@ class ClockAndLogInfo(Struct, rename="pascal"):
 
 
 class NetworkCreation(Struct, rename="pascal"):
-    """A network's creation time, from GET /networks/{id}"""
+    """A network's creation time, from GET /networks/{id}."""
 
     created: datetime | None = None
 
@@ -162,7 +162,7 @@ class Container(Struct, rename="pascal"):
 
 
 class ContainerSummary(Struct, rename="pascal"):
-    """An entry of GET /containers/json"""
+    """An entry of GET /containers/json."""
 
     state: str
     image_id: str = field(default="", name="ImageID")
@@ -286,7 +286,7 @@ class Image(Struct, rename="pascal"):
 
 
 class ImageSummary(Struct, rename="pascal"):
-    """An entry of GET /images/json"""
+    """An entry of GET /images/json."""
 
     id: str
     created: int = 0
@@ -296,7 +296,7 @@ class ImageSummary(Struct, rename="pascal"):
 
 
 class ImageStep(Struct, rename="pascal"):
-    """An entry of GET /images/{name}/history"""
+    """An entry of GET /images/{name}/history."""
 
     created: int = 0
     created_by: str = ""

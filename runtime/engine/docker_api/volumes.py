@@ -16,17 +16,26 @@ class DockerVolumes:
         self._connection = connection
 
     async def list(self, *, filters: dict[str, Any] | None = None) -> dict[str, Any]:
-        """List volumes. The result has the keys `Volumes` and `Warnings`. GET /volumes"""
+        """List volumes. The result has the keys `Volumes` and `Warnings`.
+
+        Calls GET /volumes.
+        """
         return await self._connection.json(dict[str, Any], "GET", "/volumes", params={"filters": filters})
 
     async def get(self, name: str) -> DockerVolume:
-        """Fetch an existing volume by name. GET /volumes/{name}"""
+        """Fetch an existing volume by name.
+
+        Calls GET /volumes/{name}.
+        """
         volume = DockerVolume(self._connection, name)
         await volume.show()
         return volume
 
     async def create(self, config: dict[str, Any]) -> DockerVolume:
-        """Create a volume, or return the existing one of this name. POST /volumes/create"""
+        """Create a volume, or return the existing one of this name.
+
+        Calls POST /volumes/create.
+        """
         answer = await self._connection.json(Volume, "POST", "/volumes/create", json=config)
         return DockerVolume(self._connection, answer.name)
 
@@ -40,9 +49,15 @@ class DockerVolume:
         self._path = f"/volumes/{quote(name, safe='')}"
 
     async def show(self) -> dict[str, Any]:
-        """Return all details of the volume. GET /volumes/{name}"""
+        """Return all details of the volume.
+
+        Calls GET /volumes/{name}.
+        """
         return await self._connection.json(dict[str, Any], "GET", self._path)
 
     async def delete(self, *, force: bool = False) -> None:
-        """Delete the volume and its data. DELETE /volumes/{name}"""
+        """Delete the volume and its data.
+
+        Calls DELETE /volumes/{name}.
+        """
         await self._connection.request("DELETE", self._path, params={"force": force})

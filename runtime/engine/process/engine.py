@@ -452,7 +452,7 @@ class ProcessEngine:
         await anyio.to_thread.run_sync(self._volumes.purge)
 
     async def aclose(self) -> None:
-        """Does nothing: the engine holds no connections, and tasks keep running under their shims."""
+        """Do nothing: the engine holds no connections, and tasks keep running under their shims."""
 
     def _task(self, engine_id: str) -> TaskFiles:
         if task := self._tasks.get(engine_id):

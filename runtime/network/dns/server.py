@@ -191,8 +191,9 @@ class Resolver:
 
     @contextmanager
     def _finishing(self) -> Iterator[None]:
-        """Shield one query's work from the cancellation of `serve`, and keep its errors from affecting other
-        queries.
+        """Shield one query's work from the cancellation of `serve`.
+
+        Its errors are also kept from affecting other queries.
         """
         with catch_and_report("query"), trio.CancelScope(shield=True, deadline=self._finish_by_s) as scope:
             self._unfinished.add(scope)
@@ -405,8 +406,9 @@ class Resolver:
         return answer[2:]
 
     def _is_allowed(self, client: str) -> bool:
-        """Return whether a client is in the overlay or on this machine. Others are refused, to avoid an open
-        resolver.
+        """Return whether a client is in the overlay or on this machine.
+
+        Others are refused, to avoid an open resolver.
         """
         allowed = self._is_client_allowed.get(client)
         if allowed is None:

@@ -46,8 +46,9 @@ RowKey = tuple[str, Any]
 
 
 class Commit(Struct, frozen=True):
-    """The marker that completes a batch of updates, with the state's log index and the nodes that gossip considers
-    dead.
+    """The marker that completes a batch of updates.
+
+    It carries the state's log index and the nodes that gossip considers dead.
     """
 
     index: int

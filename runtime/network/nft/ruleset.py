@@ -69,8 +69,9 @@ class Ruleset(Struct, frozen=True):
 
 
 def remove_table(family: Family = IPV4) -> list[Command]:
-    """Return the commands that remove the table if it exists. They add it first, since deleting a missing table
-    fails.
+    """Return the commands that remove the table if it exists.
+
+    They add it first, since deleting a missing table fails.
     """
     table = {"table": {"family": family.table, "name": TABLE}}
     return [{"add": table}, {"delete": table}]

@@ -62,8 +62,11 @@ class ContainerSockets:
         return any(sender == address and self._is_reply(packet) for packet, sender in _received(self._icmp))
 
     def _is_reply(self, packet: bytes) -> bool:
-        """Return whether an IP packet is a reply to one of our pings. The socket also sees the container's own
-        replies.
+        """Return whether an IP packet is a reply to one of our pings.
+
+        The socket also sees the container's own replies.
+
+        The socket also sees the container's own replies.
         """
         message = packet[(packet[0] & 15) * 4 :]
         if len(message) < _ICMP_HEADER.size:

@@ -116,7 +116,7 @@ class TarReader(tarfile.TarFile):
                 raise tarfile.ReadError("there is data after the end of the tar")
 
     def getmembers(self) -> list[tarfile.TarInfo]:
-        """Always raise, because listing all members would consume the rest of the stream.
+        """Raise an error, because listing all members would consume the rest of the stream.
 
         tarfile calls this to copy the target of a link that it cannot create.
         """

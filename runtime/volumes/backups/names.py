@@ -201,8 +201,9 @@ def list_restore_candidates(stored: Iterable[StoredBackup], dump: str, restored_
 
 
 def explain_ambiguity(candidates: Sequence[StoredBackup]) -> str:
-    """Return why the user must choose between the results of `list_restore_candidates`, or "" if no choice is
-    needed.
+    """Return why the user must choose between the results of `list_restore_candidates`.
+
+    Return "" if no choice is needed.
     """
     if len(candidates) < 2:
         return ""

@@ -116,8 +116,9 @@ class VolumeBackups:
         self._unseal = unseal
 
     async def make(self, schedule: BackupSchedule, run: BackupRun, stderr: StderrTail | None = None) -> FinishedBackup:
-        """Create a backup, and delete expired backups only after it has succeeded. `stderr` collects a dump's
-        stderr.
+        """Create a backup, and delete expired backups only after it has succeeded.
+
+        `stderr` collects a dump's stderr.
         """
         spec = schedule.spec
         stderr = stderr or StderrTail()

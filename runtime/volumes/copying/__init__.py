@@ -4,6 +4,5 @@ engine_copy.py       copies the files of one container engine volume into anothe
 pool_moves.py        moves volumes with existing data into this node's btrfs storage pool
 tree_copy.py         copies a directory tree, and updates the copy incrementally in later passes, like rsync
 undo_copies.py       makes the copies for `volume undo`, before a dump restore or a folder sync changes a volume in use
-update_snapshots.py  takes the required volume snapshots before an updated app or stack starts a container or its `pre`
-                     hook
+update_snapshots.py  takes the required snapshots before an updated app or stack starts a container or `pre` hook
 """

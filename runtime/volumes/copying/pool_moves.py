@@ -254,8 +254,9 @@ class _Move:
         await pool.ensure_free_space(total_bytes)
 
     async def _measure(self, name: str, source: VolumeState) -> int:
-        """Return the volume's allocated bytes. Raises OSError if that exceeds its size limit, which the pool
-        enforces.
+        """Return the volume's allocated bytes.
+
+        Raises OSError if that exceeds its size limit, which the pool enforces.
         """
         used_bytes = await trio.to_thread.run_sync(count_allocated, Path(source.path), abandon_on_cancel=True)
         volume = self._provider.find(name)

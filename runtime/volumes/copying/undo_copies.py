@@ -67,8 +67,9 @@ class UndoCopies:
         return ""
 
     async def fill(self, name: str, found: VolumeState, engine_name: str) -> bool:
-        """Create `engine_name` as a copy of `found`. Return whether the copy is known to be point-in-time
-        consistent.
+        """Create `engine_name` as a copy of `found`.
+
+        Return whether the copy is known to be point-in-time consistent.
         """
         source = Path(found.path)
         if await can_snapshot(found):

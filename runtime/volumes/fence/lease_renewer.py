@@ -306,8 +306,9 @@ class FenceController(Fences):
     # -- reports
 
     async def _scan_and_report(self, plan: FencePlan) -> bool:
-        """Run `_scan_networks`, and report on the groups of `plan`. Container starts from now on also see these
-        groups.
+        """Run `_scan_networks`, and report on the groups of `plan`.
+
+        Container starts from now on also see these groups.
         """
         self._missed = missed = set[str]().union(*self._unfenced_starts.values())
         try:

@@ -2,7 +2,6 @@
 
 container_copy.py  fills a volume from the archive of a container's directory
 layer_rules.py     detects databases and upload directories among the files in a container's writable layer
-layer_scans.py     scans the writable layers of this node's containers for data, on demand from a status query or a
-                   deploy
+layer_scans.py     scans the writable layers of this node's containers for data, for a status query or a deploy
 transfers.py       copies files from a stopped container's writable layer into the new volumes of its successor
 """

@@ -207,8 +207,9 @@ class InSyncMirrors:
             self.notify()
 
     async def _record(self, group: VolumeGroup, node_ids: Collection[str]) -> bool:
-        """Record `node_ids` as the in-sync mirrors. Return whether all others are now barred from automatic
-        promotion.
+        """Record `node_ids` as the in-sync mirrors.
+
+        Return whether all others are now barred from automatic promotion.
         """
         command = SetInSync(group.id, group.epoch, group.in_sync_version, tuple(node_ids))
         attempt = await try_command(self._deps.proposer, command)

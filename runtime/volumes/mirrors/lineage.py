@@ -24,8 +24,9 @@ def new_run_id() -> str:
 
 
 def name_snapshot(engine_name: str, run: str, number: int) -> str:
-    """Return a new snapshot name. It ends in random digits, since a machine restored from a snapshot repeats
-    numbers.
+    """Return a new snapshot name.
+
+    It ends in random digits, since a machine restored from a snapshot repeats numbers.
     """
     return f"{_compute_lineage_mark(engine_name)}{run}{number:08x}{secrets.token_hex(4)}"
 

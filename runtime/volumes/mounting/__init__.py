@@ -2,8 +2,7 @@
 
 anonymous.py        allocates cluster-managed anonymous volumes for this node's containers
 container_files.py  prepares a container's mounted directories, before it is created and before each start
-host_paths.py       reports which bind-mounted host paths exist on this node, so that the scheduler can choose a
-                    suitable node
+host_paths.py       reports to the scheduler which bind-mounted host paths exist on this node
 mounts.py           translates container mounts and cluster volumes into the engine's mounts and volume options
 ownership.py        makes the volumes that a user has added to a stack's service writable for the service's user
 provider.py         maps the cluster's volumes to the container engine's volumes on this node

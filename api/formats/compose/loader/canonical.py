@@ -248,8 +248,9 @@ def _depends_on(value: Any, place: str, folder: Path) -> dict[str, Any]:
 
 
 def _convert_extra_hosts(value: Any, place: str, folder: Path) -> list[str]:
-    """Convert extra hosts to ``name=address``. Only the first colon is a separator, since IPv6 addresses have
-    colons.
+    """Convert extra hosts to ``name=address``.
+
+    Only the first colon is a separator, since IPv6 addresses have colons.
     """
     if isinstance(value, list):
         hosts = [item if "=" in item else item.replace(":", "=", 1) for item in parse_texts(value, place)]

@@ -174,8 +174,9 @@ class MountLayout:
         return place if place is not None and path.resolve() == outer.resolve() / path.relative_to(outer) else None
 
     def list_contents(self, folder: Path) -> list[Path] | None:
-        """List a folder's entries if it can become configs, or return None if it is writable, large, empty or
-        missing.
+        """List a folder's entries if the folder can be turned into configs.
+
+        Return None if it is writable, large, empty or missing.
         """
         if folder not in self._listings:
             self._listings[folder] = None if folder in self.written or not folder.is_dir() else self._list(folder)

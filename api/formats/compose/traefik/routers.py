@@ -269,8 +269,9 @@ def _make_claim(
     *,
     is_routed: bool,
 ) -> RouterClaim:
-    """Build a `RouterClaim` with the router's priority and access controls, initially covering all domains and
-    paths.
+    """Build a `RouterClaim` with the router's priority and access controls.
+
+    The claim initially covers all domains and paths.
     """
     chain = {name.removesuffix("@docker"): each for name, each in expand_chain(options["middlewares"], middlewares)}
     guards = {name for name, each in chain.items() if may_protect(each)}

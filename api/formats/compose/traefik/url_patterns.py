@@ -83,8 +83,9 @@ class UrlPattern:
         return None
 
     def list_paths(self) -> list[tuple[str, bool]]:
-        """Return the literal paths that follow the domain in the pattern, each with whether it is anchored at the
-        end.
+        """Return the literal paths that follow the domain in the pattern.
+
+        Each path is paired with whether it is anchored at the end.
         """
         paths = []
         for branch in self._branches:

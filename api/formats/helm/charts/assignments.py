@@ -89,8 +89,9 @@ class _Reader:
             raise self._make_error("KEY=VALUE")
 
     def _read_item(self, before: Any) -> list[Any]:
-        """Parse an indexed assignment, starting at the index, and return a copy of the list `before` with it
-        applied.
+        """Parse an indexed assignment, and return a copy of the list `before` with the assignment applied.
+
+        Parsing starts at the index.
         """
         number, stop = self._read_until("]")
         if stop != "]" or not number.isdecimal() or int(number) > MAX_LIST_INDEX:

@@ -1,4 +1,4 @@
-"""Matches Helm chart versions against constraints, following https://semver.org/"""
+"""Matches Helm chart versions against constraints, following Semantic Versioning (https://semver.org/)."""
 
 from __future__ import annotations
 

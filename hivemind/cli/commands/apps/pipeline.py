@@ -333,9 +333,9 @@ def print_log(
     to_stderr: bool = False,
     stops_at: Callable[[Client, str], Awaitable[bool]] | None = None,
 ) -> str:
-    """Print the log of the run or history entry at `path`. Returns why it has failed; "" if it has not.
+    """Print the log of the pipeline run or history entry at `path`, and return the reason if it failed, or else "".
 
-    `stops_at` returns whether to stop before a line.
+    `stops_at` is called before each line is printed, and ends the output by returning True.
     """
     from hivemind.progress.polling import poll_until
 

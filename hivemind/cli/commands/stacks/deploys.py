@@ -124,9 +124,9 @@ def finish_deploy(session: Session, submission: Submission, mode: DeployMode) ->
 
 
 def show_result(session: Session, response: Response, mode: DeployMode) -> None:
-    """Print the changes of a deploy, unless the lines of its services have already shown them at a terminal."""
+    """Print the changes of a deploy, unless the status lines at a terminal have already shown them."""
     if mode.watched and response.get("deploy") is not None and session.output == "table" and sys.stdout.isatty():
-        # Slow to import, and most commands for stacks do not wait.
+        # Imported lazily: it is slow to import, and most stack commands do not wait.
         from hivemind.terminal.status_lines import is_interactive
 
         if is_interactive():

@@ -288,7 +288,10 @@ def _describe_sync_status(source: Mapping[str, Any]) -> str:
 
 
 def print_source(source: Mapping[str, Any], explained_run: str | None = None) -> None:
-    """Print a stack's repository and commit, and how it differs from them. `explained_run`: omit this run's reason."""
+    """Print a git stack's repository and commit, and how the stack differs from them.
+
+    The failure reason of the run `explained_run` is omitted, because the caller prints it.
+    """
     run = source["last_run"]
     facts = {
         "repository": source["repository_url"],

@@ -28,7 +28,7 @@ def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
 
     A terminal gets the log of the build, and then the same progress as for a deploy from a folder.
     """
-    # Slow to import, and most commands for stacks do not wait.
+    # Imported lazily: it is slow to import, and most stack commands do not wait.
     from hivemind.terminal.status_lines import is_interactive
 
     path, to_stderr = f"/cicd/pipelines/{path_part(stack)}/runs/{path_part(run_id)}", session.output != "table"
@@ -83,6 +83,6 @@ def _watch_deploy(session: Session, stack: str, number: int, run_path: str) -> N
 
 
 def _fetch_cause(session: Session, stack: str, run_id: str) -> FailureCause | None:
-    """Return the root cause of a failed run; None from older nodes, and if another run has followed."""
+    """Return the root cause of a failed run; None if the node is too old to report it, or a newer run exists."""
     found = session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}")).get("cause")
     return typed(found, FailureCause) if found and found["run_id"] == run_id else None

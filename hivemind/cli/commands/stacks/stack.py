@@ -94,7 +94,7 @@ def _list_status_lines(row: dict[str, Any], cause: FailureCause | None) -> Itera
 
 def _list_differences(row: dict[str, Any], cause: FailureCause | None) -> Iterator[str]:
     """Yield the unapplied and manual changes of a stack that its summary and its git drift do not already show."""
-    # The summary's message names the first one, but its headline does not.
+    # The summary's message names the first unapplied change, but its headline does not.
     is_brief = has_root_cause(row.get("summary") or {})
     failed = () if cause is None else (cause.service, *cause.blocked, *cause.also_failed)
     for each in row.get("unapplied", [])[0 if is_brief else 1 :]:
@@ -106,7 +106,10 @@ def _list_differences(row: dict[str, Any], cause: FailureCause | None) -> Iterat
 
 
 def _explain_other_failure(session: Session, stack: str, row: dict[str, Any], cause: FailureCause | None) -> None:
-    """Print the reason and the last lines of one container of the first failed service that `cause` does not cover."""
+    """Print why another service has failed: the first failed service that `cause` does not cover.
+
+    The output has the reason and the last log lines of one of its containers.
+    """
     from hivemind.progress.diagnosis import explain_containers
 
     covered = () if cause is None else (cause.service, *cause.also_failed)

@@ -1,4 +1,4 @@
-"""Names the data that a command deletes, and prompts for confirmation at a terminal. Scripts get no prompt."""
+"""Lists the data that a command deletes, and prompts for confirmation at a terminal. Scripts get no prompt."""
 
 from __future__ import annotations
 

@@ -72,8 +72,9 @@ class Blobs(Catalog):
         await run_each(adopt, [each for each in self.index.list_packs() if each.is_sound and not each.index_files])
 
     async def mark_truncated(self) -> None:
-        """Mark the packs that have the wrong size. A prune looks for damage only in the listings, which cannot show
-        this.
+        """Mark the packs that have the wrong size.
+
+        A prune looks for damage only in the listings, which cannot show this.
         """
         truncated = {each.id for each in self.index.list_packs() if each.stored_bytes not in (None, each.size_bytes)}
         await run_each(self.store.mark, truncated - self.marks)

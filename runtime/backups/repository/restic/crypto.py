@@ -113,14 +113,16 @@ class Key:
             raise Corrupt from error
 
     def seal_repeatably(self, value: object) -> bytes:
-        """Encrypt JSON deterministically. It is not compressed, so the result does not depend on a library's
-        version.
+        """Encrypt JSON deterministically.
+
+        It is not compressed, so the result does not depend on a library's version.
         """
         return self._seal_file(msgspec.json.encode(value))
 
     def _seal_file(self, plain: bytes) -> bytes:
-        """Encrypt with a nonce derived from the plaintext, so that nodes writing the same file produce the same
-        bytes.
+        """Encrypt with a nonce that is derived from the plaintext.
+
+        Nodes that write the same file therefore produce the same bytes.
         """
         nonce = hashlib.blake2b(plain, key=self._secret, digest_size=_NONCE_BYTES, person=b"hivemind-nonce").digest()
         return self.seal(plain, nonce)

@@ -158,7 +158,7 @@ class BlobUsage:
 
 
 def _rank(place: BlobLocation) -> tuple[bool, bool, str, str]:
-    """The sort key that puts the best copy first. It is deterministic, so concurrent prunes prefer the same copy."""
+    """Return a sort key that puts the best copy first. It is deterministic, so concurrent prunes agree."""
     return not place.pack.is_usable, not place.exists, place.pack.run, place.pack.id
 
 

@@ -80,8 +80,9 @@ class _Writer:
         """
 
     def skip_present(self, entries: Iterable[Entry], progress: Callable[[int], object] | None) -> Iterator[Entry]:
-        """Filter out the chunks that are already on disk. Their hashes are checked, since a power cut may have lost
-        any.
+        """Filter out the chunks that are already on disk.
+
+        Their hashes are checked, since a power cut may have lost any.
         """
         for entry in entries:
             lacking = entry.chunks

@@ -89,8 +89,9 @@ class BlobWriter:
         return places[0].pack.is_usable
 
     def has_all(self, blob_ids: list[str]) -> bool:
-        """Return whether all these data blobs are stored, using one query. False is inconclusive; `has` then
-        decides.
+        """Return whether all these data blobs are stored, using one query.
+
+        False is inconclusive; `has` then decides.
         """
         packs = self._index.find_packs(blob_ids)
         return packs is not None and all(each.is_usable for each in packs) and self._blobs.doubtful.isdisjoint(packs)
