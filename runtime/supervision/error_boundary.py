@@ -31,7 +31,7 @@ class FailureSink(Protocol):
         """Clear the error of a unit that works again or no longer exists."""
 
 
-current_component: ContextVar[FailureSink | None] = ContextVar("current_part", default=None)
+current_component: ContextVar[FailureSink | None] = ContextVar("current_component", default=None)
 
 
 def report_error(unit: str, error: BaseException, *, lasting: bool = False) -> None:

@@ -24,4 +24,4 @@ def test_only_the_log_the_peer_channel_and_gossip_run_outside_of_the_supervisor(
         for call in ast.walk(ast.parse(path.read_text())):
             if isinstance(call, ast.Call) and ast.unparse(call.func).endswith(("nursery.start", ".start_soon")):
                 started.setdefault(path.name, set()).add(ast.unparse(call.args[0]))
-    assert started == UNSUPERVISED, "an error there would end the daemon: add a Part to Parts.list_parts instead"
+    assert started == UNSUPERVISED, "an error there would end the daemon: add a Component to list_components instead"

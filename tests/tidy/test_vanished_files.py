@@ -58,7 +58,7 @@ EXCEPTIONS = {
     "runtime/network/nft/bridge_filter.py:ensure": "the functions that it calls pass over ports that have gone",
     "runtime/volumes/directories.py:remove_left_over": "`_remove` accepts a path that is gone",
     "runtime/volumes/sync/open_files.py:has_writer": "`_writes` passes over closed descriptors",
-    "runtime/volumes/pool/damage.py:_walk": "`_note_damage` passes over vanished files",
+    "runtime/volumes/pool/damage.py:_walk": "`_record_damage` passes over vanished files",
     "runtime/volumes/copying/tree_copy.py:_update_folder": "`_unless_replaced` passes over vanished files",
 }
 """Functions whose entries cannot vanish, or whose callers deal with it, each with the reason."""

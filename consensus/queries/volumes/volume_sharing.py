@@ -35,7 +35,7 @@ def accepts_writer(spec: WorkloadSpec, other: WorkloadSpec, volume: str) -> bool
     It does if its mounts are `shared`, or if it has several replicas.
     """
     shared = {mount.shared for each in (spec, other) for mount in each.written_mounts[volume]}
-    has_replicas = getattr(spec, "most_replicas", 1) > 1 and not getattr(spec, "is_global", False)
+    has_replicas = getattr(spec, "max_replicas", 1) > 1 and not getattr(spec, "is_global", False)
     return shared == {True} or (False not in shared and has_replicas)
 
 

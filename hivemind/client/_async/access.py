@@ -145,8 +145,9 @@ class AsyncAccessMethods(AsyncOperations):
         return typed(await self.post("/auth/totp", {"password": password}), models.TotpSecret)
 
     async def confirm_totp(self, code: str) -> models.RecoveryCodes:
-        """Enable two-factor authentication by confirming a first code. Your other sessions end; your API keys stay
-        valid.
+        """Enable two-factor authentication by confirming a first code.
+
+        Your other sessions end; your API keys stay valid.
         """
         return typed(await self.post("/auth/totp/confirm", {"code": code}), models.RecoveryCodes)
 

@@ -143,8 +143,9 @@ class SyncAccessMethods(SyncOperations):
         return typed(self.post("/auth/totp", {"password": password}), models.TotpSecret)
 
     def confirm_totp(self, code: str) -> models.RecoveryCodes:
-        """Enable two-factor authentication by confirming a first code. Your other sessions end; your API keys stay
-        valid.
+        """Enable two-factor authentication by confirming a first code.
+
+        Your other sessions end; your API keys stay valid.
         """
         return typed(self.post("/auth/totp/confirm", {"code": code}), models.RecoveryCodes)
 

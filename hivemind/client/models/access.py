@@ -10,7 +10,7 @@ from msgspec import Struct, field
 
 
 class AlertCause(Struct, frozen=True, kw_only=True):
-    """The failed deploy or build from which an alert follows. `entry` is its ID in the stack's history."""
+    """The failed deploy or build that caused an alert. `entry` is its ID in the stack's history."""
 
     stack: str
     entry: str
@@ -18,14 +18,14 @@ class AlertCause(Struct, frozen=True, kw_only=True):
 
 
 class Alert(Struct, frozen=True, kw_only=True):
-    """An alert.
+    """An alert about a problem in the cluster.
 
     Attributes:
         status: ``active`` or ``acknowledged``.
-        namespace: that of the resource, if it is in one.
-        kind: such as ``node-lost``; `subject` is the name of the app, node or backup schedule that it is about.
-        title: a few words. `message` has the cause and the next step.
-        cause: the failed deploy or build that it follows from; null for other alerts.
+        namespace: the namespace of the affected resource, if it has one.
+        kind: the type of problem, such as ``node-lost``. `subject` names the affected app, node or backup schedule.
+        title: a summary in a few words. `message` has the cause and the next step.
+        cause: the failed deploy or build that caused the alert; null for other alerts.
     """
 
     id: str

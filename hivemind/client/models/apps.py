@@ -410,7 +410,7 @@ class Scaled(Struct, frozen=True, kw_only=True):
 
 
 class StackNextStep(Struct, frozen=True, kw_only=True):
-    """What to do about a failure.
+    """The recommended next step after a failure.
 
     Attributes:
         kind: the action that a user interface can offer.
@@ -425,7 +425,7 @@ class StackNextStep(Struct, frozen=True, kw_only=True):
 
 
 class StackFailureCause(Struct, frozen=True, kw_only=True):
-    """The first failure of a deploy or build.
+    """The root cause of a failed deploy or build, which is its first failure.
 
     Attributes:
         entry: the ID of its history entry. `deploy` is null for a build that has submitted no deploy.
@@ -437,7 +437,7 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
         site: whether the domains and published ports are served now; `none` if the stack has none. It is null if a
             later deploy has followed, or if a service is down after the rollback.
         outcome: the effect on the stack and its site, in words.
-        alerts: the IDs of the raised alerts that follow from this failure.
+        alerts: the IDs of the raised alerts that this failure has caused.
     """
 
     entry: str
@@ -576,14 +576,14 @@ class StackDeployService(Struct, frozen=True, kw_only=True):
 
 
 class StackDeployDetail(Struct, frozen=True, kw_only=True):
-    """A deploy with its progress.
+    """A stack deploy with its progress.
 
     Attributes:
-        services: as they are now; empty once the deploy has ended.
-        rollback_changes: those of its automatic rollback.
-        adoption: null unless it takes over a compose project.
+        services: the current progress of each service; empty once the deploy has ended.
+        rollback_changes: the changes made by its automatic rollback.
+        adoption: null unless the deploy takes over a running compose project.
         migrations: empty for a deploy that has failed before the upgrade to version 0.7.0.
-        cause: the root cause; null unless it has failed or is being rolled back.
+        cause: the root cause of its failure; null unless it has failed or is being rolled back.
     """
 
     number: int

@@ -169,14 +169,14 @@ class StackSource(Struct, frozen=True, kw_only=True):
 
 
 class StackSummary(Struct, frozen=True, kw_only=True):
-    """What matters most about a stack now.
+    """A summary of a stack's current state: one overall status, with its explanation.
 
     Attributes:
         status: the first that applies of: `restoring`, `deploying`, `rolling_back` or `building`; the stack's own
             `status` unless that is `running`; `deploy_failed` or `restore_failed`, while the previous version runs;
             `unreadable` for its repository; `rolled_back` to an earlier commit; `drifted` from its commit; `unapplied`
             if it lacks another commit, a domain or a setting; `running`.
-        tone: how to show it.
+        tone: the style in which to display the status.
         message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
         headline: a short sentence for a header, without the reason of a failure and without commands.
@@ -306,15 +306,15 @@ class StackUnapplied(Struct, frozen=True, kw_only=True):
 
 
 class StackDetail(Struct, frozen=True, kw_only=True):
-    """A stack with its apps, by name.
+    """The details of a stack, with its apps in order of name.
 
     Attributes:
         can_revert: whether its last deploy can be rolled back.
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
         jobs: its jobs, such as the services with a schedule.
-        durable_responses: whether their guarantee holds now; null if no route has the option.
-        unapplied: the commit, domains and settings that were asked for, and that its services lack.
+        durable_responses: whether the guarantee of durable responses holds now; null if no route has the option.
+        unapplied: the commit, domains and settings that were requested, but are not applied to its services.
         manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
         topology: the dependencies, volumes and nodes of its apps and jobs.
         data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.

@@ -35,7 +35,7 @@ async def open_driver(kind: Any, server: Server) -> AsyncIterator[Driver]:
         "gcp": (gcp, lambda *given: gcp.Gcp(*given, None), "europe-west1", "p"),
         "hetzner": (hetzner, hetzner.Hetzner, "fsn1", ""),
     }[kind]
-    async with server.api(module.fault) as api:
+    async with server.api(module.parse_fault) as api:
         yield make(CloudProvider(name="c", provider_type=kind, region=region, project=project, endpoint=URL), api)
 
 

@@ -46,8 +46,7 @@ func (c *Client) BeginTOTP(ctx context.Context, password string) (*types.TotpSec
 	return one[types.TotpSecret](ctx, c, post, "/auth/totp", body)
 }
 
-// ConfirmTOTP enables two-factor authentication by confirming a first code. Your other sessions end; your API keys stay
-// valid.
+// ConfirmTOTP enables two-factor authentication by confirming a first code.
 func (c *Client) ConfirmTOTP(ctx context.Context, code string) (*types.RecoveryCodes, error) {
 	body := struct {
 		Code string `json:"code"`

@@ -4,15 +4,15 @@ package types
 
 import "time"
 
-// Alert is an alert.
+// Alert is an alert about a problem in the cluster.
 type Alert struct {
 	ID string `json:"id"`
-	// Namespace: that of the resource, if it is in one.
+	// Namespace: the namespace of the affected resource, if it has one.
 	Namespace string `json:"namespace"`
 	Severity  string `json:"severity"`
 	Resource  string `json:"resource"`
 	Message   string `json:"message"`
-	// Kind: such as node-lost; Subject is the name of the app, node or backup schedule that it is about.
+	// Kind: the type of problem, such as node-lost. Subject names the affected app, node or backup schedule.
 	Kind    string `json:"kind"`
 	Subject string `json:"subject"`
 	// Status: active or acknowledged.
@@ -20,13 +20,13 @@ type Alert struct {
 	CreatedAt      time.Time  `json:"created_at"`
 	AcknowledgedBy string     `json:"acknowledged_by"`
 	AcknowledgedAt *time.Time `json:"acknowledged_at"`
-	// Title: a few words. Message has the cause and the next step.
+	// Title: a summary in a few words. Message has the cause and the next step.
 	Title string `json:"title"`
-	// Cause: the failed deploy or build that it follows from; null for other alerts.
+	// Cause: the failed deploy or build that caused the alert; null for other alerts.
 	Cause *AlertCause `json:"cause"`
 }
 
-// AlertCause is the failed deploy or build from which an alert follows. Entry is its ID in the stack's history.
+// AlertCause is the failed deploy or build that caused an alert. Entry is its ID in the stack's history.
 type AlertCause struct {
 	Stack   string `json:"stack"`
 	Entry   string `json:"entry"`

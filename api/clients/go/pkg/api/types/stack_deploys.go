@@ -50,7 +50,7 @@ type StackDeployChange struct {
 	Fields []string `json:"fields"`
 }
 
-// StackDeployDetail is a deploy with its progress.
+// StackDeployDetail is a stack deploy with its progress.
 type StackDeployDetail struct {
 	Number       int                 `json:"number"`
 	Status       string              `json:"status"`
@@ -65,16 +65,16 @@ type StackDeployDetail struct {
 	Source       StackDeploySource   `json:"source"`
 	Changes      []StackDeployChange `json:"changes"`
 	Warnings     []string            `json:"warnings"`
-	// Services: as they are now; empty once the deploy has ended.
+	// Services: the current progress of each service; empty once the deploy has ended.
 	Services []StackDeployService `json:"services"`
 	Failures []StackDeployFailure `json:"failures"`
-	// RollbackChanges: those of its automatic rollback.
+	// RollbackChanges: the changes made by its automatic rollback.
 	RollbackChanges []StackDeployChange `json:"rollback_changes"`
-	// Adoption: null unless it takes over a compose project.
+	// Adoption: null unless the deploy takes over a running compose project.
 	Adoption *StackDeployAdoption `json:"adoption"`
 	// Migrations: empty for a deploy that has failed before the upgrade to version 0.7.0.
 	Migrations []StackDeployMigration `json:"migrations"`
-	// Cause: the root cause; null unless it has failed or is being rolled back.
+	// Cause: the root cause of its failure; null unless it has failed or is being rolled back.
 	Cause *StackFailureCause `json:"cause"`
 }
 

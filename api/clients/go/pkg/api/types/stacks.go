@@ -191,14 +191,14 @@ type StackDeploySummary struct {
 	Message string `json:"message"`
 }
 
-// StackSummary is part of what GET /stacks returns. What matters most about a stack now.
+// StackSummary is a summary of a stack's current state: one overall status, with its explanation.
 type StackSummary struct {
 	// Status: the first that applies of: restoring, deploying, rolling_back or building; the stack's own Status unless
 	// that is running; deploy_failed or restore_failed, while the previous version runs; unreadable for its repository;
 	// rolled_back to an earlier commit; drifted from its commit; unapplied if it lacks another commit, a domain or a
 	// setting; running.
 	Status string `json:"status"`
-	// Tone: how to show it.
+	// Tone: the style in which to display the status.
 	Tone string `json:"tone"`
 	// Message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
 	Message string `json:"message"`
@@ -210,7 +210,7 @@ type StackSummary struct {
 	Reason string `json:"reason"`
 }
 
-// StackDetail is a stack with its apps, by name.
+// StackDetail is the details of a stack, with its apps in order of name.
 type StackDetail struct {
 	Name           string              `json:"name"`
 	Apps           int                 `json:"apps"`
@@ -236,9 +236,9 @@ type StackDetail struct {
 	WatchedApps []string `json:"watched_apps"`
 	// Jobs: its jobs, such as the services with a schedule.
 	Jobs []Job `json:"jobs"`
-	// DurableResponses: whether their guarantee holds now; null if no route has the option.
+	// DurableResponses: whether the guarantee of durable responses holds now; null if no route has the option.
 	DurableResponses *Durability `json:"durable_responses"`
-	// Unapplied: the commit, domains and settings that were asked for, and that its services lack.
+	// Unapplied: the commit, domains and settings that were requested, but are not applied to its services.
 	Unapplied []StackUnapplied `json:"unapplied"`
 	// ManualChanges: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
 	ManualChanges []StackManualChange `json:"manual_changes"`
@@ -286,7 +286,7 @@ type StackLayerData struct {
 	Message string `json:"message"`
 }
 
-// StackFailureCause is the first failure of a deploy or build.
+// StackFailureCause is the root cause of a failed deploy or build, which is its first failure.
 type StackFailureCause struct {
 	// Entry: the ID of its history entry. Deploy is null for a build that has submitted no deploy.
 	Entry  string `json:"entry"`
@@ -311,11 +311,11 @@ type StackFailureCause struct {
 	// Outcome: the effect on the stack and its site, in words.
 	Outcome  string        `json:"outcome"`
 	NextStep StackNextStep `json:"next_step"`
-	// Alerts: the IDs of the raised alerts that follow from this failure.
+	// Alerts: the IDs of the raised alerts that this failure has caused.
 	Alerts []string `json:"alerts"`
 }
 
-// StackNextStep is part of what GET /stacks/{stack_name} returns. What to do about a failure.
+// StackNextStep is the recommended next step after a failure.
 type StackNextStep struct {
 	// Kind: the action that a user interface can offer.
 	Kind string `json:"kind"`
