@@ -116,10 +116,10 @@ def test_clients_that_pin_the_ca_get_its_certificate_beside_one_of_the_operator(
     ],
 )
 def test_released_settings_keep_their_meaning(
-    tmp_path: Path, flags: dict[str, str], speaks_tls: bool, answers_plain: bool
+    tmp_path: Path, flags: dict[str, str], speaks_tls: bool, accepts_plain_http: bool
 ) -> None:
     config = load({"data_dir": str(tmp_path), "bind": "127.0.0.1", **flags}, {})
-    assert (config.speaks_tls, config.accepts_plain_http) == (speaks_tls, answers_plain)
+    assert (config.speaks_tls, config.accepts_plain_http) == (speaks_tls, accepts_plain_http)
 
 
 def test_new_files_count_for_new_connections_and_broken_ones_change_nothing(tmp_path: Path, ca: ClusterCA) -> None:
