@@ -177,7 +177,7 @@ class Api:
         return await self.dispatcher.dispatch(request, caller, *self._match_route(request))
 
     def is_run_token(self, authorization: str) -> bool:
-        """Return whether an Authorization header holds a token that this daemon issued to a run."""
+        """Return whether an Authorization header holds a token that this daemon issued to a pipeline run."""
         try:
             run_tokens.verify(parse_bearer(authorization) or "", self._deps.run_key)
         except AuthenticationFailed:

@@ -4,8 +4,8 @@ A write is decided only on confirmed state: after the request arrived, a quorum 
 has applied that leader's commits. This also holds for rejected writes, writes that change nothing, and writes on a node
 that believes it is the leader.
 
-A read must stay cheap and must work without a leader. It therefore contacts the leader only if this node has unapplied
-log entries, and once more before the read is rejected.
+A read must stay cheap and must work without a leader. A read therefore contacts the leader only if this node has
+unapplied log entries, or if the read is about to be rejected (for example, with 404).
 """
 
 from __future__ import annotations
@@ -31,7 +31,9 @@ CHECK_INTERVAL_S = 0.05
 busy.
 """
 RECENT_S = 0.1
-"""How long after a confirmation the next one is assumed likely to succeed. Correctness does not depend on this."""
+"""How long after a successful leader confirmation the next one is assumed likely to succeed. Correctness does not
+depend on this.
+"""
 RETRY_PAUSE_S = 0.05
 """Delay between attempts to confirm a write with the same leader."""
 
@@ -155,7 +157,7 @@ class CatchUp:
     def may_lag(self) -> bool:
         """Whether the local state may lag.
 
-        False only if this node believes it leads and has applied all its commits.
+        False only if this node believes that it is the leader and has applied all its commits.
         """
         return self._cluster.leader_id != self._cluster.node_id or self._cluster.is_behind
 

@@ -163,11 +163,15 @@ class KeyUnknown(Exception):
 
 
 class KeyRoundRefused(Exception):
-    """A member is not ready for a key change, so no keyring was changed. The message names it and the reason."""
+    """A member is not ready for a key change, so no keyring was changed. The message names the member and the
+    reason.
+    """
 
 
 class KeyRoundIncomplete(Exception):
-    """Only some members applied a key change. The message names the others. The request can safely be repeated."""
+    """Only some members applied a key change. The message names the members that did not. The request can safely be
+    repeated.
+    """
 
 
 class KeyRound(Struct, frozen=True, kw_only=True):
@@ -308,7 +312,8 @@ class Settings(Struct, frozen=True, kw_only=True):
     """The settings of the API.
 
     Attributes:
-        requests_per_ip_per_minute: the rate limit; None means unlimited, as for `requests_per_user_per_hour`.
+        requests_per_ip_per_minute: the rate limit per client address. None means unlimited, here and in
+            `requests_per_user_per_hour`.
         trusted_proxies: proxies whose headers are trusted to give the client's address.
         scheme: the scheme of URLs that the API gives to other programs: ``http`` while it serves plain HTTP, otherwise
             ``https``.
@@ -367,11 +372,12 @@ class Deps(Struct, frozen=True, kw_only=True):
         builder: builds images.
         scans: scans images for vulnerabilities.
         check_login: tests a host, user name and password by logging in to an image registry once. Raises LoginRefused.
-        exports: gives access to the exports to other systems.
+        exports: gives access to the cluster's data exports to external systems.
         cloud: queries cloud providers.
         tracer: creates tracing spans for requests that change something.
         render_metrics: returns the body of ``GET /metrics`` in Prometheus' text format.
-        static: builds the dashboard's files by path, in the same way as `manual`. No path is below ``/api``.
+        static: returns the dashboard's files by path. Called in a worker thread, on first use. No path is below
+            ``/api``.
         manual: builds the files below ``/docs``. Called in a worker thread, on the first request for one of them.
         installer: serves the Hivemind program to new machines.
         public_key_pin: returns the hash of the key in this node's certificate, in the format of curl's

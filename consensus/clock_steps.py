@@ -4,7 +4,8 @@ After a jump, it is impossible to tell whether the time before or after it was r
 the monotonic clock. Each period between two jumps is therefore recorded with the sum of all later jumps, and a
 timestamp from that period is converted to the current clock before its age is computed. Stored timestamps never change.
 
-Invariant: a timestamp that fits several periods gets the latest result, so a wrong record can only delay a deletion.
+Invariant: a timestamp that lies in several periods is converted to the latest of the possible times, so a wrong record
+can only delay a deletion.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class Steps(Struct, frozen=True):
         return Steps(tuple(periods[-MAX_PERIODS:]), self.since_s)
 
     def convert_s(self, at_s: float, now_s: float) -> float:
-        """Convert a timestamp to the current clock. A timestamp that fits no period is returned unchanged."""
+        """Convert a timestamp to the current clock. A timestamp that is in no recorded period is returned unchanged."""
         periods = (*self.periods, Period(self.since_s, now_s, 0.0))
         return at_s + max((each.shift_s for each in periods if each.overlaps(at_s, at_s)), default=0.0)
 

@@ -29,7 +29,7 @@ observability/  logging and metrics; exports/: export to other systems; alerting
 
 cli/            the command line; client/: the Python client
 git_deploy_worker/  the subprocess in which a node deploys a stack from git
-progress/       awaits deploys and prints their progress, for cli/ and from_checkout/; terminal/: tables and bars
+progress/       awaits deploys and prints their progress, for cli/ and git_deploy_worker/; terminal/: tables and bars
 deploying/      the library that prepares and submits deploys
 dashboard/      the web dashboard at ``/``; manual/: the manual at ``/docs``, built from the Markdown in docs/
 """

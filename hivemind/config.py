@@ -37,14 +37,14 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
     """All settings of a daemon.
 
     Attributes:
-        restart_grace_s: how long a daemon that announced a restart keeps its tasks. The default, 60 s, is longer than a
-            package upgrade takes.
+        restart_grace_s: how long a daemon that announced a restart keeps its containers before they are rescheduled.
+            The default, 60 s, is longer than a package upgrade takes.
         lost_after_s: a node that gossip suspects is declared lost once its peer channel has not responded to the leader
             for this long. The default, 2 s, is longer than a TCP retransmission.
         voter_grace_s: how long a lost voter keeps its vote. The default, 30 s, is enough for a virtual machine to
             reboot.
-        deploy_watch_s: how long new replicas must keep running for their deploy to succeed. Most programs that lack a
-            module, a variable or memory crash within the default, 10 s.
+        deploy_watch_s: how long new replicas must keep running for their deploy to succeed. The default, 10 s, catches
+            most crashes from a missing module, a missing variable or too little memory.
         leader_wait_s: how long a request waits for a leader before it fails with 503. An election takes 1 to 3 s.
         token_key_lifetime_s: the age at which the key that signs API tokens is rotated. At least a day, which is the
             lifetime of a token.
@@ -53,9 +53,10 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         offline_start_after_s: how long a daemon waits for a leader before it starts its tasks from its local copy of
             the state.
         safe_mode: whether the daemon starts without its optional components.
-        reserved_memory: in bytes.
+        reserved_memory: the bytes of memory reserved for the daemon, the container engine and the system.
         pool_dir: the storage pool's directory. None leaves the pool where it is, which is initially in `data_dir`.
-        pool_max_size: in bytes. None lets the pool's file grow until its disk is nearly full.
+        pool_max_size: the storage pool's size limit in bytes. None lets the pool's file grow until its disk is nearly
+            full.
         trivy: the Trivy executable, as a name in PATH or a path. ``off`` disables image scans on this node.
         tls: ``optional`` accepts TLS and plain HTTP. ``required`` accepts plain HTTP only from this machine. ``auto``
             accepts only TLS, and ``off`` only plain HTTP. With `tls_cert`, the port accepts only TLS.

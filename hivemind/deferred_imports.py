@@ -46,7 +46,7 @@ class LazyPackage(LazyModule):
 
 
 class _Unused:
-    """A base class for those classes of a library that are never instantiated."""
+    """A placeholder base class for library classes that Hivemind never instantiates."""
 
 
 def defer_calls(name: str, *functions: str) -> LazyModule:

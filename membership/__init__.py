@@ -17,10 +17,10 @@ not refute in time, it is *dead*. `member.py` has the states, and the order in w
 
 **Dissemination** (`dissemination.py`, `packing.py`). Updates are piggybacked on pings and acks, each O(log n) times,
 and also sent in gossip rounds (`gossip.py`). Vitals (`vitals.py`), which are small application metrics such as a node's
-load, have a queue of their own and only get the space that updates leave. Gossip reaches all members only with high
-probability. Therefore members also exchange their whole state: with a random member at intervals, when they join, and
-with dead members, which heals partitions (`anti_entropy.py`). The application can send events to all members by the
-same means (`events.py`).
+load, have a queue of their own and only get the packet space that updates leave free. Gossip reaches all members only
+with high probability. Therefore members also exchange their whole state: with a random member at intervals, when they
+join, and with dead members, which heals partitions (`anti_entropy.py`). The application can send events to all members
+by the same means (`events.py`).
 
 **Distances** (`coordinates.py`). Acks carry network coordinates (Vivaldi), which estimate the round-trip time between
 any two members.

@@ -32,11 +32,11 @@ VITALS_SUSTAINED_PACE = 25
 """Refill period of the vitals rate limit: gossip intervals per additional round."""
 
 BURST_PACE = 1 / 8
-"""The pause between the rounds of a burst, as a share of the gossip interval."""
+"""The pause between the rounds of a burst, as a fraction of the gossip interval."""
 
 
 class Gossip:
-    """Rounds of gossip, paced by `gossip_interval_s`."""
+    """Schedules and runs gossip rounds, at intervals of `gossip_interval_s`."""
 
     def __init__(
         self,

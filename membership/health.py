@@ -26,7 +26,7 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
     members_dead: int
     members_left: int
     awareness_score: int
-    """0 is healthy; see `membership.awareness`."""
+    """The local health score, where 0 is healthy and higher is worse. See `membership.awareness`."""
     probes: int
     failed_probes: int
     fallback_acks: int

@@ -72,7 +72,7 @@ def overrides(incarnation: int, state: MemberState, member: Member) -> bool:
 
 
 class MemberTable:
-    """All members by name, including this one, and the floors of reaped ones."""
+    """The table of all members by name, including the local member, and the last incarnation of each removed member."""
 
     def __init__(self) -> None:
         self.members: dict[str, Member] = {}

@@ -52,7 +52,7 @@ class RoundTrips:
     def usual_s(self) -> float | None:
         """The time after which an ack is unusually late; None while there are too few samples.
 
-        It is the same for all members. Distant members increase the deviation, and so this time.
+        It is the same for all members. Distant members increase the deviation, and therefore this threshold.
         """
         if self._samples < SAMPLES_BEFORE_USUAL:
             return None

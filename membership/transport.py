@@ -16,8 +16,7 @@ from membership.member import Address
 
 MAX_DATAGRAM_BYTES = 65_535
 RECEIVE_BUFFER_BYTES = 1 << 20
-"""The requested size of the receive buffer, for bursts of packets while the process is busy. The kernel may grant
-less."""
+"""The requested size of the socket's receive buffer, which absorbs bursts. The kernel may grant less."""
 
 
 class PacketTransport(Protocol):

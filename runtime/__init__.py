@@ -15,7 +15,7 @@ builds/         builds images from a Dockerfile
 pipelines/      executes CI/CD pipeline runs
 registry/       the cluster's own image registry
 scanning/       image vulnerability scans
-logs/           keeps log lines that the engine would lose
+logs/           retains the logs of removed containers, which the engine would lose
 usage_history/  recent CPU, memory and network usage
 container_gateway/  access to the containers of any node: logs, statistics, health and commands
 network/        published ports, the overlay network between the containers of all nodes, and their DNS names
@@ -24,7 +24,7 @@ proxy/          the HTTP reverse proxy for the apps' domains
 node/           measures this node, and reports its state to the cluster
 supervision/    error boundaries that confine an unexpected error to one component, task or app
 peers/          communication with other nodes
-container_access  types for a container's logs, statistics, health and commands, and the errors of gateways
+container_access  types for a container's logs, statistics, health and commands, and the errors in fetching them
 outgoing_tls    the CAs that the daemon trusts for user-specified servers
 oom_scores      which processes the kernel kills first when memory runs out
 system_calls    Linux system calls that some Python builds lack

@@ -1,9 +1,10 @@
 """The node agent: runs the containers that the cluster's state assigns to this node, and reports their status.
 
-No other node sends the agent work. It watches the local copy of the replicated state and the container engine's events,
-and feeds both to one pure state machine per task (`runtime.tasks.lifecycle`). At startup it adopts its running
-containers, which it recognises by their labels. It starts containers once the local state has caught up with a leader,
-or after `offline_start_after_s` without a leader. It removes containers only after the local state has caught up.
+No other node sends work to the agent. The agent watches the local copy of the replicated state and the container
+engine's events, and feeds both to one pure state machine per task (`runtime.tasks.lifecycle`). At startup it adopts its
+running containers, which it recognises by their labels. It starts containers once the local state has caught up with a
+leader, or after `offline_start_after_s` without a leader. It removes containers only after the local state has caught
+up.
 """
 
 from __future__ import annotations
@@ -69,8 +70,9 @@ log = structlog.get_logger()
 _WATCHED_TABLES = frozenset({"cluster", "data_transfers", "secrets", "update_snapshots", "volumes"})
 """The tables whose changes wake the agent, in addition to the rows of its own tasks."""
 _FEEDS_PER_STEP = 100
-"""How many task lifecycles to update before yielding to other trio tasks. Each takes 10 µs if its input changes
-nothing.
+"""How many task state machines to update before yielding to other trio tasks.
+
+Each update takes 10 µs if its input changes nothing.
 """
 
 

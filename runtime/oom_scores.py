@@ -15,8 +15,9 @@ from contextlib import suppress
 from pathlib import Path
 
 DAEMON = -900
-"""The daemon's score is below dockerd's -500, as kubelet's is. At -1000, a daemon that used all memory could not be
-killed.
+"""The daemon's OOM score adjustment, which is below dockerd's -500, like kubelet's.
+
+It is not -1000, because a daemon that used all memory could then not be killed.
 """
 HELPER = 500
 """The score for builds and other programs that serve a user's request, which can be repeated."""
@@ -34,7 +35,7 @@ def read_score(pid: int | str = "self") -> int:
 
 
 def protect(pid: int | str = "self") -> int:
-    """Lower a process's score as far as permitted, and return it. A negative score is deliberate, and is kept."""
+    """Lower a process's score as far as permitted, and return it. A score that is already negative is kept."""
     for score in (DAEMON, 0):
         if read_score(pid) >= 0:
             with suppress(OSError):
@@ -43,7 +44,10 @@ def protect(pid: int | str = "self") -> int:
 
 
 def task_score() -> int:
-    """Return the score for tasks of the process engine: that of containers, or above an unprotected daemon's."""
+    """Return the OOM score for tasks that run as plain processes.
+
+    This is 0, as for containers, unless the daemon could not lower its own score. Then it is above the daemon's score.
+    """
     own = read_score()
     return 0 if own < 0 else min(_HIGHEST, own + _ABOVE_UNPROTECTED)
 

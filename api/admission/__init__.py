@@ -1,7 +1,7 @@
 """Admission checks, which every command passes before the API proposes it to Raft.
 
 host_access/     controls access to the host from containers, with an allow-list of spec fields and their values
-data_holds.py    protects the container of a database that writes outside its volumes
+data_holds.py    rejects requests that would replace a container whose database is outside its volumes
 data_placement.py  keeps volume data on the nodes of its tenant
 database_passwords.py  validates a new password for a managed database, and explains its effect
 numbers.py       warns about values that would immediately delete history, disable a protection or exhaust a limit

@@ -1,8 +1,8 @@
 """Rejects API requests that would replace the container of a database whose data is outside its volumes.
 
-Such an app is "held"; see `consensus.queries.volumes.data_holds`. A command is evaluated by its effect, so no route
-needs its own check. This also works during an upgrade, while the conflict table must still decide as the previous
-version does.
+Such an app is "held"; see `consensus.queries.volumes.data_holds`. Each command is tried on a draft of the cluster
+state, so no route needs its own check. This also works during a rolling upgrade, when the state machine's own conflict
+checks must still behave as in the previous version.
 """
 
 from __future__ import annotations

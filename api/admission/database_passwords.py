@@ -17,7 +17,7 @@ _PASSWORD = re.compile(rb"(?!-)[A-Za-z0-9._~!$&()*+,;=-]{1,256}")
 def admit_password(state: State, secret: Secret, value: bytes) -> list[str]:
     """Validate a new database password, and return a warning about its effect. Raises InvalidRequest.
 
-    Returns no warnings for secrets that are not database passwords.
+    The result is empty for secrets that are not database passwords.
     """
     if (server := find_server(state, secret)) is None:
         return []

@@ -1,4 +1,4 @@
-"""Restricts the API calls of a pipeline run that deploys a stack, and who may influence what it deploys.
+"""Restricts the API calls of a pipeline run that deploys a stack, and the users who may influence it.
 
 These checks are in addition to the namespace limits of `Identity.reach`.
 """
@@ -48,7 +48,9 @@ _ALLOWED_REQUESTS = frozenset(
         "GET /stream/events",
     }
 )
-"""The requests that a deploy needs. Others could have effects that outlast the run, such as creating an API key."""
+"""The requests that a deploy needs. Other requests could have effects that outlast the run, such as creating an API
+key.
+"""
 
 
 def authorise_request(identity: Identity, operation: str) -> None:
@@ -79,7 +81,8 @@ def admit_from_run(state: State, identity: Identity, command: commands.AnyComman
 def admit_commit(state: State, author: Author, command: commands.AnyCommand) -> None:
     """Raise PermissionDenied if `command` would redeploy an old commit with another user's permissions.
 
-    A commit from before the stack's owner last saved its settings may come from a branch that an earlier owner chose.
+    A pipeline deploys with its owner's permissions. A commit from before the last change of the stack's settings may
+    come from a branch that an earlier owner chose.
     """
     match command:
         case commands.RollBackPipeline():

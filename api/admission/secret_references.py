@@ -1,7 +1,8 @@
 """Rejects changes that would pass an unresolved secret reference to a container as literal text.
 
-References that an app or job already has cause only a warning, so that it can still be scaled and updated. The check is
-not part of applying a command, because log entries must keep their effect, and secrets are encrypted there.
+References that an app or job already has cause only a warning, so that the app or job can still be scaled and updated.
+The check runs in the API and not in the state machine, because replaying old Raft log entries must give the same
+result, and because secrets are encrypted in the log.
 """
 
 from __future__ import annotations

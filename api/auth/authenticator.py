@@ -118,7 +118,7 @@ class Authenticator:
                 present = _identity(state, user) if token is None else self.identify_token(token)
             except AuthenticationFailed:
                 return False
-            # The handlers of such routes check permissions themselves, so any of them may matter.
+            # Routes with `Access.SELF` check permissions in their handlers, so a change to any permission may matter.
             if need.access is Access.SELF:
                 return present.grants == identity.grants
             return present.reach(need) == reach

@@ -74,7 +74,7 @@ class Identity(Struct, frozen=True, kw_only=True):
 
     Attributes:
         grants: the permission sets, all of which must allow an operation. The first is the user's. An API key adds its
-            own, and one for each of its ancestors.
+            own set, and one for each ancestor (the keys with which it was created).
         credentials_version: the user's credentials version at the time of authentication.
         token_id: set if the user authenticated with a JWT, as is `token_expires_at_s`.
         keys: the request's API key, followed by its ancestors; empty for a token or a password.
@@ -102,7 +102,7 @@ class Identity(Struct, frozen=True, kw_only=True):
     def without_run(self) -> Identity:
         """This identity without its pipeline run scope.
 
-        The user's own permissions decide whether builds are confined.
+        Used where the user's own permissions matter, such as to decide whether builds are sandboxed.
         """
         return self if self.run is None else replace(self, run=None)
 
@@ -140,7 +140,7 @@ class Identity(Struct, frozen=True, kw_only=True):
     def bind(self, origin: Origin, state: State) -> Origin:
         """Return `origin` with these credentials attached.
 
-        They appear in the audit log, and make the cluster reject the command if they have been revoked.
+        The credentials appear in the audit log, and make the cluster reject the command if they have been revoked.
         """
         if state.feature_level < BOUND_CREDENTIALS:
             return origin

@@ -1,8 +1,8 @@
 """Throttles password guessing: after several failures, the required wait doubles with each further failure.
 
-Failures are counted per user and address, per address, and per user across all addresses. The last rule starts later
-and has shorter waits, so that an attacker cannot lock a user out for long. Each node counts separately. This module
-does no I/O; callers pass in the time.
+Failures are counted per user and address, per address, and per user across all addresses. The per-user rule starts
+later and has shorter waits, so that an attacker cannot lock a user out for long. Each node counts separately. This
+module does no I/O; callers pass in the time.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ FAILURE_TTL_S = 900.0
 
 
 class _Rule(Struct, frozen=True):
-    """A backoff rule. Failure number `free` causes the first wait, of 1 s, which then doubles up to `longest_s`."""
+    """A backoff rule. After `free` failures, the wait starts at 1 s, and then doubles up to `longest_s`."""
 
     free: int
     longest_s: float

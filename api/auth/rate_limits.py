@@ -15,7 +15,9 @@ from api.http.sliding_window import Budget, SlidingWindow
 MINUTE_S = 60.0
 HOUR_S = 3600.0
 KEY_BUDGETS_PER_USER = 10
-"""All API keys of a user share this many budgets, so that creating more keys does not bypass the limit."""
+"""All API keys of a user together get this multiple of the per-key budget, so that creating more keys does not bypass
+the limit.
+"""
 EXEMPT_USER_AGENT = "hivemind-client"
 """The User-Agent of the CLI and the bundled clients, whose reads and WebSockets are exempt from the hourly limits. The
 dashboard reads through a WebSocket, which is also exempt.

@@ -57,8 +57,8 @@ def find_owner_identity(state: State, pipeline: Pipeline, now_s: float) -> Ident
     if owner is None or absence:
         raise AuthenticationFailed(f"{absence}; {advise_adoption(state, pipeline)}")
     user, keys, given = state.users[owner.user_id], owners.trace_keys(state, owner), owners.list_grants(state, owner)
-    # Restrict to the namespace: its members wrote a preview's settings, and may have edited those of another user's
-    # stack.
+    # Restrict the run to the namespace. Namespace members write a preview's settings, and may have edited the settings
+    # of a stack that another user owns.
     is_borrowed = pipeline.author_rights == "namespaces" and all(each.reach(VIEW_ENV).everywhere for each in given)
     if pipeline.preview_of is not None or is_borrowed:
         given = (*given, grants.of_namespaces(Role.OPERATOR, [pipeline.namespace]))

@@ -24,8 +24,8 @@ _ALGORITHM = "EdDSA"
 PASSWORD_LOGIN = "password"
 """The login method assumed for a token without a `login` claim. Earlier releases had no other method."""
 _MAX_AHEAD_S = 2 * 86400.0
-"""Tokens last a day, so one that starts and ends further in the future than this was issued by a clock that was
-ahead.
+"""A token that starts and ends further in the future than this was issued by a clock that was ahead, since tokens last
+only a day.
 """
 _REQUIRED = ["sub", "jti", "iat", "exp", "ver"]
 
@@ -53,7 +53,7 @@ def _make_key_pair(key: bytes) -> _KeyPair:
 def issue(
     user: User, *, key: bytes, token_id: str, now_s: float, lifetime_s: float, login: str = PASSWORD_LOGIN
 ) -> tuple[str, float]:
-    """Create a token for `user`, and return it with its expiry (Unix time). `login` is as in `AuditNote`."""
+    """Create a token for `user`, and return it with its expiry (Unix time). `login` names the login method."""
     expires_at_s = int(now_s + lifetime_s)
     claims = {
         "sub": user.id,

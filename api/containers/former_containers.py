@@ -17,7 +17,7 @@ from runtime.logs.former_container import FormerContainer
 
 
 async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Task], list[LogLine]]:
-    """Return the removed containers of `apps`, and log notices about nodes that did not respond.
+    """Return the removed containers of `apps`, and log messages about nodes that did not respond.
 
     `apps` holds pairs of a namespace and an unqualified app name.
     """

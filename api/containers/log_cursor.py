@@ -26,8 +26,8 @@ class Position(Struct, frozen=True, array_like=True):
 
     Attributes:
         lines: how many lines with this timestamp the client has.
-        checksum: the checksum of the line's text. The count alone is too low if `tail` cut off lines with the same
-            timestamp.
+        checksum: the checksum of the line's text. It is needed because `lines` is too low if the `tail` option cut off
+            earlier lines with the same timestamp.
     """
 
     time_s: Annotated[float, Meta(ge=0, le=1e11)]

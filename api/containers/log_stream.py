@@ -106,8 +106,8 @@ class LogBody:
     It ends when `lines` ends, the server shuts down, or the client's credentials become invalid. `still_allowed` is
     called every `check_s` seconds. While there are no lines, a heartbeat is sent at the same interval.
 
-    When the node loses its leader, the stream of a client with a `cursor` ends, so that it can resume on another node.
-    Other clients get a notice and keep their stream, because logs are needed most during an outage.
+    When the node loses its leader, the stream of a client with a `cursor` ends, so that the client can resume on
+    another node. Other clients get a notice and keep their stream, because logs are needed most during an outage.
     """
 
     def __init__(

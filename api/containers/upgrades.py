@@ -1,6 +1,7 @@
 """Finds the cluster's version upgrades by asking its nodes.
 
-Only an upgrade's source node knows its details, and old versions publish nothing about it.
+Only an upgrade's source node (the node that distributes the new version) knows its details, and old versions publish
+nothing about it.
 """
 
 from __future__ import annotations

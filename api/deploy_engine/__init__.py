@@ -4,18 +4,18 @@ changes.py    the operations that turn the current stack into the desired one
 checkpoints.py  records the state that a stack deploy replaces; restoring.py: plans the rollback to it
 ciphertext.py detects values that are still encrypted with SOPS
 decrypted.py  the values that a client has decrypted, which a deploy treats as secret variables
-render/       the pure function from files and settings to objects; rendering.py: its inputs from the cluster
+render/       the pure function from files and settings to objects; rendering.py: reads the renderer's inputs
 content_versions.py  the versions of the secrets and config files that hold the contents of a stack's files
 equivalence.py  keeps containers running whose desired spec is equivalent but written differently
 deploying.py  plans the changes for a stack or manifests; execution.py: commits a plan atomically
 deploy_rows.py  the rows that record stack deploys
 digests.py    chooses the image digests of a deploy
 endpoints.py  adapts service names to clusters that cannot give them stable addresses
-expansions.py checks variables that refer to other variables, or that have the name of a database's URL variable
+expansions.py checks variables that refer to other variables or clash with a database's URL variable
 free_ports.py assigns the node ports that a file leaves unspecified
 fields.py     the field-level diff of a plan, for display
-generated_secrets.py  lets every deploy write and mount the secrets that hold the values of settings
-held_services.py  records that a deploy has skipped a database that is on hold
+generated_secrets.py  lets every deploy write and mount the secrets that Hivemind generates from stack settings
+held_services.py  records that a deploy has skipped a database that is protected from changes
 moves.py      the domains and ports that move from one app to another
 notes.py      notes on where Hivemind deviates from a file
 older_mounts.py  adapts mounts for a cluster that has nodes of an older version
@@ -25,17 +25,17 @@ previews.py   adapts a stack's files for a pull request preview
 removal.py    plans the deletion of a stack
 second_writers.py  rejects plans that accidentally give a volume two writers
 secret_rows.py the secrets in which stacks and releases store their own data
-reverts.py    warns about the domains, access guards and manual changes that a deploy removes
-route_guards.py  finds the route that serves a path, and compares access guards
+reverts.py    warns about the domains, access restrictions and manual changes that a deploy removes
+route_guards.py  finds the proxy route that serves a path, and compares the access restrictions of routes
 settings_store.py  reads and writes a stack's settings
 layer_data.py  warns about databases and uploads that containers keep outside their volumes
-losses.py     warns about services and stack variables that are lost by switching to another kind of file
+losses.py     warns about services and variables that a stack loses by switching to another file format
 added_databases.py the password, volume and image of add-on databases; database_specs.py: their specs and URLs
-settings_patch.py  the request that changes the settings
-field_changes.py  resolves that request's patches and edits into stored settings; field_checks.py: validates them
+settings_patch.py  the request body that changes a stack's settings
+field_changes.py  turns the patches and edits in that body into stored settings; field_checks.py: validates them
 rollback_settings.py  which of the current settings a rollback keeps
 pipeline_variables.py  stores the variables that a client writes into a stack's pipeline
-variable_secrets.py  reads the secrets that variables refer to; variable_import.py: reads Git variables of 0.7.0
+variable_secrets.py  reads the secrets that variables refer to; variable_import.py: imports 0.7.0's Git variables
 stack_jobs.py stops and starts a stack's scheduled jobs with the stack
 stages.py     the changes that a deploy defers until its new services are healthy
 submission.py commits the first changes of a stack deploy together with its record
@@ -45,5 +45,5 @@ takeovers.py  warns about apps and jobs that leave their stack or Helm release
 variable_access.py  decides whether secret variables may be filled in for a request
 volume_policies.py  the replication and failover settings that a file requests for its volumes
 missing_secrets.py rejects files that refer to secrets that their namespace lacks
-desired_state.py  the desired state of a stack or manifests
+desired_state.py  the objects that a stack's files or Kubernetes manifests declare
 """

@@ -132,7 +132,10 @@ def list_absent_databases(state: State, stack: str, settings: StackSettings) -> 
 
 
 def provide_databases(state: State, stack: str, wanted: DesiredObjects) -> DesiredObjects:
-    """Return `wanted` with the networks, volume settings and passwords of its add-on databases. Raises `Conflict`."""
+    """Return `wanted`, the desired objects, plus the networks, volume settings and passwords of add-on databases.
+
+    Raises `Conflict`.
+    """
     if (settings := wanted.settings) is None or not (names := sorted(settings.databases.keys() & wanted.apps.keys())):
         return wanted
     apps, volumes, contents = dict(wanted.apps), dict(wanted.volumes), dict(wanted.secrets)

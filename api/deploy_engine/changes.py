@@ -65,9 +65,9 @@ class PlannedChange(Struct, frozen=True):
         before: the current spec of an updated app or job, with its pinned versions, or the row of another updated
             object.
         after: the object after the change, without pinned versions.
-        release: an operation that runs before those of all objects, and frees the app's domains and ports for other
-            apps.
-        follow_ups: further operations for this object, which run after those of all objects.
+        release: an operation that frees the app's domains and ports for other apps. It runs before the `operation` of
+            any change in the plan.
+        follow_ups: further operations for this object, which run after the `operation` of every change in the plan.
         warning: why the object will not reach its desired state.
     """
 
@@ -181,7 +181,7 @@ def _plan_kind_changes(
 def _plan_release(state: State, app: App, moving: Endpoints) -> Operation:
     """Plan an update that removes the `moving` domains and ports from an app.
 
-    It needs no new replicas, so it frees them within the same log entry.
+    The update replaces no replicas, so the domains and ports are free within the same Raft log entry.
     """
     spec = moving.remove_from(as_request(state, app.spec))
     if spec.update_strategy is not None and spec.update_strategy.hooks is not None:
@@ -192,8 +192,8 @@ def _plan_release(state: State, app: App, moving: Endpoints) -> Operation:
 def pins_to_request(state: State, spec: W) -> W:
     """Convert a stored spec's pinned secret and config versions into the form used in a request.
 
-    Only versions that still exist and are not the newest are named. An add-on database's password version is never
-    named, because its server accepts only the newest.
+    A mount keeps an explicit version number only if that version still exists and is not the newest. The mount of an
+    add-on database's password never does, because the server accepts only the newest password.
     """
 
     def name(table: str, mount: DataMount) -> DataMount:
@@ -213,8 +213,8 @@ def pins_to_request(state: State, spec: W) -> W:
 def as_request(state: State, stored: W) -> W:
     """Return the request spec that leaves a running app or job unchanged.
 
-    A mount that is about to get a new version names no version, because it would otherwise keep the old one while other
-    services move on.
+    A mount that is about to get a new version gets no version number, because it would otherwise keep the old version
+    while other services switch to the new one.
     """
     app = state.apps.get(stored.name)
 
@@ -420,7 +420,7 @@ def describe_volume_differences(state: State, namespace: str, wanted: DesiredObj
 
 
 def _mounts_renewed(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
-    """Return whether `spec` mounts, and follows, one of the `renewed` secrets or configs."""
+    """Return whether `spec` mounts one of the `renewed` secrets or configs, and is updated when that changes."""
     return bool(renewed) and any(
         mount.version is None and mount.on_change != "none" and (kind, mount.name) in renewed
         for kind, table in (("secret", "secrets"), ("config-file", "config_files"))

@@ -44,7 +44,9 @@ def make_checkpoint(
     extends: bool = False,
     has_more: bool = False,
 ) -> StackCheckpoint | None:
-    """Return the checkpoint for a deploy that applies `planned`, or None if it needs none, like a first deploy.
+    """Return the rollback checkpoint for a deploy that applies `planned`, or None if it needs none.
+
+    A first deploy, for example, needs none.
 
     `extends` says that the stack's existing checkpoint stays the rollback target. `has_more` says that further changes
     follow.
@@ -127,9 +129,9 @@ def capture_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
 
 
 def _list_current_one_shots(state: State, stack: str) -> Iterator[str]:
-    """Yield the one-shot services whose specs are still those with which the current deploy succeeded.
+    """Yield the one-shot services, such as migrations, whose specs still match the last successful deploy.
 
-    A restore runs them again, and may not finish. A rollback must still replace a newer version with these specs.
+    A restore runs these services again, and they may not finish. A rollback must still replace newer specs with these.
     """
     if (current := find_current_deploy(state, stack)) is None:
         return

@@ -68,7 +68,7 @@ def keep_held_versions(state: State, stack: str, wanted: DesiredObjects, held: V
 def record_versions(
     state: State, stack: str, wanted: DesiredObjects, planned: Sequence[PlannedChange], held: Versions
 ) -> DesiredObjects:
-    """Return `wanted` with the resulting versions recorded in its source.
+    """Return `wanted` with the secret and config versions after the deploy added to its `rendering` record.
 
     The stack's status uses them to detect when a user has added another version.
     """

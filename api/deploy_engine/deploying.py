@@ -95,9 +95,10 @@ async def deploy(
 
     Args:
         secret_variables: the secret variables of the namespace's stack.
-        follows_hooks: whether hooks, which a dry run skips, may first create things that the objects need.
+        follows_hooks: whether Helm hooks, which a dry run skips, may first create things that the objects need.
         submission: the options for submitting a stack deploy.
-        more: additional operations in the same change, keyed by the titles to use in messages.
+        more: additional API operations to commit in the same change. Each key is the operation's name in error
+            messages.
 
     Raises:
         ApiError: the desired state is invalid, or a change was rejected. Nothing was changed.
@@ -168,8 +169,8 @@ async def commit(
 def _plan_stored_settings(call: Call, namespace: str, wanted: DesiredObjects) -> dict[str, Operation]:
     """Return the operations that update the stack's stored settings.
 
-    Deploying files changes only the settings' record of the deploy, so this is skipped for a user who may not write
-    secrets.
+    The settings are stored in a secret. Deploying files changes only bookkeeping in them, so the update is skipped for
+    a user who may not write secrets.
     """
     needs = (RequiredPermission(Access.OPERATE, f"secrets:{verb}") for verb in ("create", "update"))
     may_write = all(call.identity.reach(need).holds(namespace) for need in needs)

@@ -148,7 +148,7 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
     def label_contents(self, labels: Mapping[str, str]) -> DesiredObjects:
         """Return a copy with `labels` on all secrets and configs.
 
-        They take effect only on those that a deploy creates.
+        Only the secrets and configs that a deploy creates get the labels.
         """
 
         def changed(rows: Mapping[str, ComposeContent]) -> dict[str, ComposeContent]:

@@ -135,7 +135,7 @@ def _list_stored(state: State, namespace: str, wanted: DesiredObjects, owner: Ow
 
 
 def _select_built(state: State, namespace: str, held: Mapping[str, ImageFound]) -> dict[str, ImageFound]:
-    """Return the images that were built from the project's files, which therefore require exactly those images."""
+    """Return the images in `held` that were built from the project's files. The deploy must use exactly these."""
     return {tag: held[tag] for tag in held if (version := state.find_held_image(tag, namespace)) and version.made_from}
 
 

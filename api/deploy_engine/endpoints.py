@@ -32,7 +32,10 @@ def adapt_endpoints(state: State, wanted: DesiredObjects) -> DesiredObjects:
 
 
 def _adapt_routes(state: State, wanted: DesiredObjects) -> DesiredObjects:
-    """Drop route settings that come from Traefik labels if older nodes, which ignored those labels, lack them."""
+    """Drop the route settings that come from Traefik labels if the cluster has nodes too old to support them.
+
+    Those versions ignored the labels.
+    """
     apps, notes = dict(wanted.apps), list(wanted.notes)
     for field, default in (("compress", False), ("hsts", None), ("strip_prefix", "")):
         for name, spec in apps.items() if state.feature_level < FIELDS_SINCE[HttpRoute, field] else ():

@@ -47,7 +47,7 @@ class Deployed(Struct, frozen=True):
 
 
 def list_steps(planned: Sequence[PlannedChange]) -> list[tuple[str, Operation]]:
-    """Return the plan's operations in execution order, each with its title."""
+    """Return the plan's operations in execution order, each with a name for messages, such as ``app web``."""
     steps = [
         *((each, each.release) for each in planned),
         *((each, each.operation) for each in planned),
@@ -68,9 +68,9 @@ async def dry_run_plan(
 async def execute(
     call: Call, planned: Sequence[PlannedChange], more: Mapping[str, Operation], records: Sequence[AnyCommand] = ()
 ) -> Deployed:
-    """Commit the changes and the `records` commands atomically. Raises `ApiError`.
+    """Commit the changes and the commands in `records` atomically. Raises `ApiError`.
 
-    The result includes the warnings about volumes.
+    `records` update the deploy history. The result includes the warnings about volumes.
     """
     steps = [*list_steps(permit_generated_secrets(call, planned)), *more.items()]
     operations, titles = (

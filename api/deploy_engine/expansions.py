@@ -65,9 +65,10 @@ def _list_unknown(settings: StackSettings) -> Iterator[tuple[str, str, str]]:
 
 
 def warn_of_kept_urls(body: StackSettingsChange, rendered: StackSettings) -> Iterator[str]:
-    """Yield a warning for each new stack variable that does not override a database's URL for its clients.
+    """Yield a warning for each new stack variable that has the name of a database's URL variable.
 
-    `rendered` must have its `hidden` field filled in.
+    The services that connect to the database keep getting the database's URL instead of the new value. `rendered` must
+    have its `hidden` field filled in.
     """
     for database, added in rendered.databases.items():
         clients = [name for name in sorted(rendered.hidden) if database in rendered.list_connections(name)]

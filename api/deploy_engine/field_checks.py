@@ -70,7 +70,7 @@ def _name_field(path: str) -> str:
 def _find_spec(name: str, own: ServiceSettings, running: DesiredObjects) -> AppSpec | JobSpec | None:
     """Return the spec that tells whether the service is an app or a job, or None.
 
-    It is None for a service that extends another, whose kind depends on its settings and not on what is running.
+    Return None for a service that extends another service: its settings decide its kind, not the running spec.
     """
     return None if own.extends else own.spec or running.specs.get(name)
 

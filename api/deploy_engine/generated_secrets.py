@@ -25,7 +25,9 @@ from consensus.model.stack_settings import StackSettings
 
 
 def permit_generated_secrets(call: Call, planned: Sequence[PlannedChange]) -> list[PlannedChange]:
-    """Return the changes, with those that copy a stored setting into a secret needing only the deploy's permission.
+    """Return the changes, relaxing the permission for each write that only copies a stored setting into a secret.
+
+    Such a write needs only the permission to deploy.
 
     Also allows the request to mount these secrets from now on. Raises `ApiError`.
     """

@@ -1,4 +1,7 @@
-"""Records that a deploy skipped the databases that are on hold (see `consensus.queries.volumes.data_holds`)."""
+"""Records that a deploy skipped the databases that are on hold, which protects them from being replaced.
+
+See `consensus.queries.volumes.data_holds`.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,9 @@ from consensus.queries.volumes.data_holds import list_held_apps
 
 
 def find_applied_rendering(plan: Plan) -> Rendering | None:
-    """Return the plan's rendered specs, with each held app's running spec and its update marked as pending.
+    """Return the plan's rendered specs, with the running spec for each app that is on hold.
+
+    The app's skipped update is marked as pending.
 
     Otherwise the held app's faulty spec would count as a manual change, which settings changes preserve and rollbacks
     restore.

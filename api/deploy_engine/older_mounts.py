@@ -20,7 +20,10 @@ _DIFFERENCE = (
 
 
 def downgrade_mounts(wanted: DesiredObjects) -> DesiredObjects:
-    """Return `wanted` without the mount options of feature level `PROJECT_MOUNTS`, noting each affected app or job."""
+    """Return `wanted` without the mount options that need feature level `PROJECT_MOUNTS`.
+
+    Each affected app or job gets a note.
+    """
     apps = {name: _downgrade(spec).map_side_containers(_downgrade) for name, spec in wanted.apps.items()}
     jobs = {name: _downgrade(spec).map_side_containers(_downgrade) for name, spec in wanted.jobs.items()}
     notes = [

@@ -30,8 +30,8 @@ _MAX_NAMED = 5
 class StackRemovalPlan:
     """The plan for deleting a stack.
 
-    `operations` are the API operations that delete it, by title. `warnings` name the objects that are kept despite the
-    request.
+    `operations` are the API operations that delete the stack, keyed by their names in error messages. `warnings` name
+    the objects that are kept despite the request.
 
     Raises:
         Conflict: another app uses one of the volumes.

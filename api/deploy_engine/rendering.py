@@ -95,7 +95,8 @@ async def render_files(
 ) -> DesiredObjects:
     """Render the objects from a request's files together with the stack's settings. Raises `ApiError`.
 
-    `labels` is as in `Source`. For a whole stack, the result includes a `rendering` to store.
+    `labels` are the owner's labels if the whole stack is deployed, and otherwise None; see `Source`. For a whole stack,
+    the result includes a `rendering` to store.
     """
     state, has_settings = call.state, call.state.feature_level >= STACK_SETTINGS
     stored = (wanted.settings or load_settings(call, namespace)) if has_settings else StackSettings()

@@ -166,9 +166,10 @@ def omit_stops(state: State, stack: str, replaced: ReplacedObjects) -> ReplacedO
 def keep_rotations(
     state: State, stack: str, replaced: ReplacedObjects, undone: StackDeploy | CurrentDeploy
 ) -> ReplacedObjects:
-    """Adjust a rollback target to keep the current versions of secrets and configs that `undone` did not change.
+    """Adjust a rollback target so that it does not undo rotations of secrets and configs.
 
-    The services that the `undone` deploy did not change are not rolled back, and use these versions too.
+    `undone` is the deploy being rolled back. Secrets and configs that it did not change keep their current versions,
+    because the services that are not rolled back use those versions too.
     """
     previous = [row for row in list_deploys(state, stack) if row.number < undone.number]
     # A version that a superseded deploy stored is not a rotation.

@@ -18,7 +18,9 @@ from consensus.model.stack_settings import ServiceSettings, StackSettings, Varia
 def choose_settings(
     earlier: StackSettings, today: StackSettings, source: StoredSource, *, restores_added: bool
 ) -> tuple[StackSettings, frozenset[str]]:
-    """Return the settings for a rollback to `source`, and the settings-defined services that stay unchanged.
+    """Return the settings for a rollback to `source`, and the names of added services that stay unchanged.
+
+    An added service is defined in the stack's settings instead of its files.
 
     If `restores_added` is set, services that were added or removed through the settings since then are also reverted.
     Databases are never added or removed, but in that case get their earlier limits and fields.

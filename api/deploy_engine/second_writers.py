@@ -47,7 +47,9 @@ class _WriterPair(Struct, frozen=True):
 def check_writers(
     state: State, namespace: str, changes: Sequence[PlannedChange], project: MountPaths | None = None
 ) -> list[str]:
-    """Return warnings about undeclared second writers that `changes` may leave. `project` is `DesiredObjects.project`.
+    """Return warnings about volumes that would have an undeclared second writer after `changes`.
+
+    `project` lists all services of the Compose project; see `DesiredObjects.project`.
 
     Raises:
         Conflict: a second writer appears to be accidental.
@@ -75,7 +77,10 @@ def check_writers(
 
 
 def warn_of_second_writer(state: State, spec: AppSpec) -> list[str]:
-    """Return the second-writer warnings for a single app. This never rejects: it is how two apps share a volume."""
+    """Return the second-writer warnings for a single app.
+
+    This never rejects the app, because deploying it separately is how a user lets two apps share a volume.
+    """
     name, namespace = short(spec.name), spec.namespace
     present = map_written(_find_present(state, namespace, name))
     return [

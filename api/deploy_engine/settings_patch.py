@@ -84,8 +84,8 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     Attributes:
         variables: environment variables for the service's containers.
-        routes: each route replaces the one with the same domain and path. It keeps the access guards from the files,
-            and those that were saved with the route for another service.
+        routes: each route replaces the one with the same domain and path. It keeps the access restrictions that the
+            files set, and those that the route had if it moves from another service.
         remove_routes: routes to remove, as ``DOMAIN/PATH``, or as ``DOMAIN`` for all of a domain's paths.
         resources: `cpu`, `memory`, `cpu_limit` and `memory_limit`, as in an app.
         patch: a merge patch for any fields of the service's spec. Maps, mounts, ports, routes, dependencies and

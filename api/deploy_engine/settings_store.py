@@ -269,7 +269,9 @@ def _select_spec(spec: AppSpec, database: AddedDatabase | None) -> AppSpec:
 
 
 def rely_on_settings(call: Call, stack: str, settings: StackSettings, version: int = 0) -> None:
-    """Restrict the request to the permissions of the settings' author. Git variables use their pipeline's limits.
+    """Restrict the request to the permissions of the user who wrote the settings.
+
+    For a Git stack's variables, the limits of its pipeline apply instead.
 
     Raises `Conflict` if the variables in `variables_secret` cannot be read, because they would otherwise become empty.
     """
@@ -284,7 +286,7 @@ def rely_on_settings(call: Call, stack: str, settings: StackSettings, version: i
 
 
 def has_own_input(settings: StackSettings) -> bool:
-    """Return whether the settings contain anything beyond the variables that a pipeline shows."""
+    """Return whether the settings contain anything besides the variables that a Git pipeline also lists."""
     has_secret = any(each.is_secret and not each.secret for each in settings.variables.values())
     return bool(settings.services or settings.build.digest) or has_secret
 
@@ -292,9 +294,10 @@ def has_own_input(settings: StackSettings) -> bool:
 def plan_settings(
     call: Call, stack: str, settings: StackSettings, rights: AuthorRights | None = None
 ) -> dict[str, Operation]:
-    """Return the operations that store `settings`, by title, or none if nothing changed. Raises `ApiError`.
+    """Return the API operations that store `settings`, or {} if nothing changed. Raises `ApiError`.
 
-    For `rights`, see `RecordWrite`.
+    Each key is the operation's name in error messages. `rights` are the author's permissions to store; see
+    `RecordWrite`.
     """
     store, operations = open_store(call, stack), {}
     if call.identity.run is not None:
@@ -331,7 +334,10 @@ def show_variables(
 
 
 def plan_view(state: State, stack: str, settings: StackSettings, coming: Collection[str] = ()) -> dict[str, Operation]:
-    """Return the operation, by title, that updates the stack's pipeline to show the variables of `settings`."""
+    """Return the API operation that copies the variables of `settings` into the stack's pipeline, or {}.
+
+    The key is the operation's name in error messages.
+    """
     pipeline = find_stack_pipeline(state, stack)
     if pipeline is None or (config := pipeline.spec.stack_config) is None or pipeline.preview_of is not None:
         return {}

@@ -298,7 +298,7 @@ def _make_checkpoint(
 
 
 def _inherits_target(plan: Plan, *, is_queued: bool) -> bool:
-    """Return whether the stack is between two versions, so that a rollback must return to the earlier one."""
+    """Return whether an earlier deploy is unfinished, so that this deploy must take over its rollback target."""
     known, previous = plan.state.last_deploys.get(plan.stack), find_open_deploy(plan.state, plan.stack)
     if known is not None and known.is_open:
         return True  # Also after a first stage from before the upgrade, which has no row.
@@ -316,7 +316,10 @@ def _is_changing(plan: Plan) -> bool:
 
 
 def _needs_row(plan: Plan, submission: Submission, more: Mapping[str, Operation]) -> bool:
-    """Return whether the request needs a deploy record. Repeating the last deploy without waiting needs none."""
+    """Return whether the request needs a record in the deploy history.
+
+    A non-atomic deploy that only repeats the last one needs none.
+    """
     if submission.mode == "atomic" or _is_changing(plan) or must_queue(plan, submission):
         return True
     newest = find_newest_deploy(plan.state, plan.stack)

@@ -45,7 +45,10 @@ Variables = Sequence[tuple[str, str]]
 
 
 def name_references(variables: Variables) -> dict[str, str]:
-    """Return the values that are worth hiding, by reference name. If a name repeats, its first value keeps it."""
+    """Return the secret variables' values that must be hidden in specs, by reference name.
+
+    If two variables have the same name, the first one gets the reference with that name.
+    """
     return {reference: value for reference, _, value in list_references(variables)}
 
 
@@ -60,8 +63,8 @@ def conceal(wanted: DesiredObjects, variables: Variables) -> DesiredObjects:
 def replace_values(wanted: DesiredObjects, values: Mapping[str, str]) -> tuple[DesiredObjects, dict[str, str]]:
     """Replace each occurrence of one of `values` with a reference. Return the result and the values that were found.
 
-    A match may be a coincidence, so it must not change when its variable does. It therefore gets a separate reference
-    if the files also use the variable's own reference.
+    Text may equal a variable's value by coincidence, and must then not change when the variable does. If the files also
+    refer to that variable explicitly, the matched text therefore gets a separate reference.
     """
     if not values:
         return wanted, {}

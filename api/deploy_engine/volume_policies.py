@@ -58,7 +58,7 @@ def describe_policy(policy: VolumePolicy) -> PolicyRequest:
 
 
 def describe_policy_effects(state: State, namespace: str, wanted: DesiredObjects, *, dry_run: bool) -> Iterator[Note]:
-    """Yield notes on the volume copies that a deploy deletes, and on those it keeps although the file omits them."""
+    """Yield notes on the volume replicas that a deploy deletes, or keeps although the file omits them."""
     of_databases = _map_database_volumes(state, namespace, wanted)
     yield from _describe_protection(state, namespace, wanted, of_databases)
     for volume, request in _list_existing(state, namespace, wanted):

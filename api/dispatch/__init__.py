@@ -4,7 +4,7 @@ attempt.py         the state of one handler run for a request with an Idempotenc
 background.py      work that continues after the response, such as the hooks of a Helm release
 batch.py           several operations in one request
 call.py            the request object that handlers receive
-decision.py        the rows on which a write depends, and the state that its response describes
+decision.py        optimistic concurrency: rejects a write if the rows that its handler read have changed
 dispatcher.py      the steps from request to response
 audit_objects.py   names the objects of a command for the audit log
 handling.py        runs a handler, and retries it after a conflict with a concurrent write

@@ -39,7 +39,7 @@ class Background:
 
     async def _run_reporting_errors(self, unit: str, work: Callable[[], Awaitable[None]]) -> None:
         try:
-            # Give the work its own budget, because what remains of the request's could run out halfway.
+            # Give the work its own resource limit, because the rest of the request's limit could run out halfway.
             with limit_request():
                 await work()
         except Exception as error:

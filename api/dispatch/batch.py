@@ -68,7 +68,7 @@ class RecordWrite(Operation, frozen=True):
     """An internal operation with which a deploy stores its own files, variables or revision. Clients cannot send it.
 
     Attributes:
-        author_rights: the author's permissions from an earlier version that is being stored again. Defaults to the
+        author_rights: when an earlier version is stored again, the permissions that its author had. Defaults to the
             request's permissions.
         permission: overrides the route's permission, for a value that the client can neither choose nor read.
     """

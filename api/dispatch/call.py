@@ -144,15 +144,18 @@ class Call:
         warnings: warnings from admission checks. They are added to the response, and shared by the operations of a
             batch.
         attempt: set while the request runs as an idempotent `KeyedWrite`.
-        decision: set while `handling.decide` runs a handler that commits at most once.
+        decision: the rows that the handler's command depends on; set while `handling.decide` runs a handler that
+            commits at most once.
         own_term: set if the leader started the request before confirming that its state is current.
         depth: the number of batches in which this operation is nested.
         is_recovery: whether the request only restores, after a failure, something that the cluster ran before. Its
             specs may then keep unresolved secret references.
         usable_secrets: the secrets, as (namespace, name), that the request's specs may mount without a permission on
             secrets.
-        has_dump: whether the user has confirmed having a dump of the held database that the request stops.
-        writes_record, record_rights: whether the operation is a `RecordWrite`, and its `author_rights`.
+        has_dump: whether the user has confirmed having a dump of a database that is protected from being stopped
+            without one.
+        writes_record, record_rights: whether the operation is a deploy's internal write of its own files, variables or
+            revision (`RecordWrite`), and that operation's `author_rights`.
     """
 
     def __init__(

@@ -160,7 +160,7 @@ def make_crud_routes(
     ) -> Route[Call]:
         """Build a route, and set its handler's module and docstring.
 
-        The OpenAPI document and the clients are generated from these two.
+        The OpenAPI document and the clients are generated from the module and the docstring.
         """
         handler.__module__, handler.__doc__ = f"api.routes.{noun.plural}", text
         return Route(method=method, access=changes, permission=f"{resource}:{verb}", handler=handler, **more)

@@ -265,7 +265,8 @@ class Dispatcher(Struct, frozen=True):
                 return reply
 
     async def _run_write(self, call: Call) -> Response | Raw | Stream:
-        # A request without a body only reads what was accepted before, and a deletion must always work.
+        # No limit without a body: such a request uses only input that was already accepted, and deletions must always
+        # work.
         budget = nullcontext() if call.route.body is None else limit_request()
         with budget, self.services.deps.tracer.request(call.route.name, call.headers.get("traceparent")) as call.span:
             return _add_warnings(await run_handler(call), call.warnings)

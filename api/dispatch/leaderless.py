@@ -47,7 +47,7 @@ LEADERLESS_ROUTES = frozenset(
         "POST /cluster/upgrade/cancel",
         "POST /images/prune",
         "POST /images/pull",
-        # Files. Those of a replicated volume need a leader, because its writer may have changed (`confirm_writer`).
+        # Files. Those of a replicated volume need a leader, because the volume may have moved (`confirm_writer`).
         "POST /kept-copies/{copy_id}/recover",
         "PUT /containers/{container_id}/files",
         "PUT /volumes/{volume_name}/file",

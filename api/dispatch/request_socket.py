@@ -44,8 +44,8 @@ class Greeting(Struct, frozen=True, kw_only=True):
     """The information about the user and the cluster that the node pushes to the dashboard.
 
     Attributes:
-        operations: the operations that the user may perform, such as ``GET /apps``, each with the permitted namespaces,
-            or null for all.
+        operations: the API operations that the user may perform, such as ``GET /apps``, each with the permitted
+            namespaces, or null for all.
         servers: the URLs of all nodes.
         must_enrol: whether the user must set up two-factor authentication before doing anything else.
         stale: whether the node has lost its leader, so that the page should switch to another node.

@@ -55,7 +55,7 @@ class ResponseStore:
         return self._waiting.get(claim.key) == claim
 
     def enqueue(self, row: StoredResponse) -> None:
-        """Queue a response to be stored, or a claim to be released."""
+        """Queue a response to be stored. If `row` is a claim on an idempotency key, queue its release."""
         if len(self._waiting) >= MAX_WAITING:
             del self._waiting[next(iter(self._waiting))]
             log.warning("stored_response_dropped")

@@ -50,7 +50,8 @@ class EventItem(Struct, frozen=True, omit_defaults=True):
 
 
 class Filter(Struct, frozen=True):
-    """Selects the events that a client wants. Without `types` and `resources`, all events within `reach` match.
+    """Selects the events that a client wants. Without `types` and `resources`, all events in the namespaces of `reach`
+    match.
 
     Attributes:
         resources: resource kinds, IDs, and names with their kind and namespace, such as ``app/shop/web``, or

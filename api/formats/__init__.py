@@ -9,7 +9,7 @@ kubernetes/    Kubernetes manifests as apps, jobs, volumes, secrets, config file
 bounded_toml.py  parses TOML within size limits; bounded_zstd.py: decompresses records within size limits
 go_yaml.py     YAML as Helm and kubectl read and write it, with https://pkg.go.dev/sigs.k8s.io/yaml
 push_hooks.py  parses push webhooks from GitHub, Gitea, Forgejo and GitLab
-pull_request_hooks.py  parses their pull request webhooks
+pull_request_hooks.py  parses pull request webhooks from the same servers
 route_defaults.py  the route defaults shared by the importers of files written for Traefik
 text_files.py  decodes text files in the encodings that editors commonly write
 """

@@ -28,7 +28,7 @@ _GITLAB_STATES: Mapping[str, Literal["open", "closed", "merged"]] = {
     "closed": "closed",
     "merged": "merged",
 }
-"""Omits `locked`, a state that a merge request has only while it is being merged."""
+"""Maps GitLab's merge request states to Hivemind's. Omits `locked`, which applies only during a merge."""
 
 
 class _Repository(Struct, frozen=True):

@@ -88,7 +88,7 @@ class _Payload(Struct, frozen=True):
 
 
 class Push(Struct, frozen=True):
-    """A push to `branch`, or the push of the tag in `commit`.
+    """A git push, either to `branch`, or of the tag `commit.tag`.
 
     Attributes:
         paths: the changed files; None if unknown.
@@ -103,7 +103,7 @@ class Push(Struct, frozen=True):
     before: str = ""
 
     def may_drop_files(self, pipeline: Pipeline) -> bool:
-        """Return whether a force push may affect the pipeline's watched paths although its own commits do not."""
+        """Return whether a possible force push may affect the pipeline's watched paths by dropping earlier commits."""
         return self.may_be_forced and self.branch == pipeline.spec.branch and bool(pipeline.triggers.paths)
 
     def find_obstacle(self, pipeline: Pipeline) -> str:

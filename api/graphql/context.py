@@ -36,7 +36,7 @@ class FrozenCluster:
         return self._members
 
     def add_observations(self, state: State) -> State:
-        """Return `state` unchanged, because the query's state already includes the observations."""
+        """Return `state` unchanged, because the query's snapshot already includes this node's live observations."""
         return state
 
     def explain_quorum_loss(self) -> str:

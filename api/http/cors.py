@@ -26,9 +26,9 @@ _PREFLIGHT_MAX_AGE_S = 7200
 def list_member_origins(state: State, scope: Mapping[str, Any]) -> frozenset[str]:
     """Return the origins of all nodes' APIs, since any node may have served the dashboard.
 
-    They use the scheme of the request in the ASGI `scope`, so that a page loaded over TLS never continues without it.
-    The set is empty for a page served from the API's domain: its browser does not trust the nodes' certificates, and
-    DNS provides the failover to another node.
+    The origins use the scheme of the request in the ASGI `scope`, so that a page loaded over HTTPS never fails over to
+    plain HTTP. The set is empty for a page served from the API's domain: the browser does not trust the nodes' own
+    certificates, and DNS provides the failover to another node.
     """
     if came_by_domain(scope):
         return frozenset()

@@ -57,7 +57,7 @@ def came_from_run(scope: Mapping[str, Any]) -> bool:
 
 
 def came_by_domain(scope: Mapping[str, Any]) -> bool:
-    """Return whether the request came through the node's own proxy, at the domain of the API."""
+    """Return whether the request came through the node's own proxy, addressed to the API's domain name."""
     return _BY_DOMAIN in scope
 
 

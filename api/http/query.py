@@ -13,7 +13,7 @@ COMMON = (
     Parameter("wait", Kind.INTEGER, "respond when the node's X-Hivemind-Index exceeds this index, or at the timeout"),
     Parameter("timeout", Kind.DURATION, "the longest time to wait: 30s by default, 10m at most"),
 )
-"""The parameters that every GET route accepts."""
+"""The query parameters that every GET route accepts."""
 _TRUE, _FALSE = ("true", "1", "yes", ""), ("false", "0", "no")
 
 

@@ -14,7 +14,9 @@ class CloudError(Exception):
 
 
 class CloudRefusal(CloudError):
-    """A permanent refusal by the provider, such as an invalid value, wrong credentials or an exhausted quota."""
+    """The provider rejected the request for a permanent reason, such as an invalid value, wrong credentials or an
+    exhausted quota.
+    """
 
 
 class CloudMissing(CloudRefusal):

@@ -1,4 +1,4 @@
-"""The API's tracing interface: spans for requests and the work they cause. `hivemind/exports` implements it."""
+"""The API's tracing interface: spans for requests and the work they cause. `hivemind/exports` implements them."""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ class NodeUpgradeStatus(enum.StrEnum):
 
 
 class NodeUpgrade(Struct, frozen=True, kw_only=True):
-    """One node's part in a cluster upgrade.
+    """One node's progress in a cluster upgrade.
 
     Attributes:
         method: how Hivemind was installed: script, deb, uv, container, clone or other; "" if the node's version does

@@ -17,7 +17,7 @@ from runtime.peers.nodes import Nodes
 class AddressStatusFetcher:
     """Collects the nodes' floating address statuses for one API response.
 
-    As with `MirrorStatusFetcher`, the response is built twice: the first pass records what it needs, and the second
+    The response is built twice: the first pass records what it needs, and the second
     uses the fetched data.
 
     Attributes:
@@ -35,9 +35,10 @@ class AddressStatusFetcher:
         return self._answers
 
     async def fetch(self, nodes: Nodes, members: Mapping[str, MemberView], timeout_s: float) -> None:
-        """Query every node that gossip considers alive, since even a former candidate may still hold an address.
+        """Query every node that gossip considers alive, since a node that is no longer eligible may still hold an
+        address.
 
-        Gossip decides, because a node's replicated status does not change while there is no leader.
+        Gossip is used because a node's replicated status does not change while there is no leader.
         """
 
         async def ask(node_id: str) -> None:

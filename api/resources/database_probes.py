@@ -15,7 +15,7 @@ from runtime.volumes.results import VolumeError
 class DatabaseStatusFetcher:
     """Collects the status of database servers for one API response.
 
-    As with `MirrorStatusFetcher`, the response is built twice: the first pass records what it needs, and the second
+    The response is built twice: the first pass records what it needs, and the second
     uses the fetched data.
     """
 
@@ -42,7 +42,7 @@ class DatabaseStatusFetcher:
             try:
                 answer = await nodes.call(node_id, STATUS, apps)
             except VolumeError:
-                return  # The response shows the protection as unknown.
+                return  # The API response shows the database's replication status as unknown.
             self._answers |= {(node_id, app): status for app, status in answer.items()}
 
         with trio.move_on_after(min(timeout_s, STATUS.timeout_s)):

@@ -24,12 +24,14 @@ ROUTES_IGNORING_IDEMPOTENCY_KEY = frozenset(
 _ONLY_PROPOSING = ("/batch", "/catalog/", "/helm/repositories", "/manifests", "/stacks/")
 """Path prefixes of routes that only propose a command, but are not `replicated` since they build their own batch."""
 _ENDING_WITH_COMMIT = frozenset({"POST /cluster/reboot/cancel", "PUT /backups/policy"})
-"""EXTERNAL routes that end by describing the state after their only command."""
+"""Routes with external effects whose last action is to describe the state after their only Raft command."""
 
 
 class Effects(Enum):
     UNTRACKED = auto()
-    """The key is ignored, because nothing changes, no user owns the key, or the response cannot be stored."""
+    """The Idempotency-Key is ignored, because the route changes nothing, has no authenticated user, or the response
+    cannot be stored.
+    """
     LOG = auto()
     """The handler proposes at most one Raft command and does nothing else, so it can safely run twice."""
     EXTERNAL = auto()
@@ -43,5 +45,5 @@ def classify_effects(route: Route[Any]) -> Effects:
 
 
 def commits_once(route: Route[Any]) -> bool:
-    """Return whether the handler needs no state that is newer than its own commit."""
+    """Return whether the handler commits one Raft command, and reads no state newer than that commit."""
     return classify_effects(route) is Effects.LOG or route.name in _ENDING_WITH_COMMIT

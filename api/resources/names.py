@@ -72,7 +72,7 @@ class NameResolver(Struct, frozen=True):
     """Resolves the names in one request.
 
     Attributes:
-        need: the permission that the operation requires.
+        need: the permission that the request requires.
         namespace: the namespace for names without a prefix; None if the client gave none.
         after: the state after the earlier operations of an atomic batch, so that their new rows can be named too. Rows
             that the batch deletes keep their names until it ends, so that a repeated `delete web` does not delete
@@ -120,8 +120,8 @@ class NameResolver(Struct, frozen=True):
         """Return the path `variables` of a request to the route `path`, with names resolved to keys.
 
         Raises:
-            InvalidRequest, NotFound: as for `key`. NotFound is also raised if the client can see no row with the ID
-                that `place` refers to.
+            InvalidRequest, NotFound: a name is ambiguous, or is in a namespace hidden from the client. NotFound is also
+                raised if the row that `place` identifies by ID is not visible.
         """
         tables = map_named_variables(path)
 

@@ -102,7 +102,7 @@ class ResourceType(Struct, frozen=True, kw_only=True):
     Attributes:
         name: the GraphQL type name, such as ``BackupSchedule``.
         plural: the GraphQL list field, such as ``backup_schedules``.
-        permission: the permission that lets users without the role of `access` read it.
+        permission: the permission that lets users read it even without the role that `access` requires.
         table: the State table that holds its rows; "" if there is no such table, or if it holds only some of them.
         has: returns whether a row exists. Defaults to whether its key is in `table`.
         rank: the sort key of a row of `table` in lists. Ties are broken by the row's key.
@@ -175,7 +175,7 @@ class ResourceType(Struct, frozen=True, kw_only=True):
     def hide_values(self, context: ReadContext, key: str, details: T) -> T:
         """Return `details` without the values of environment variables.
 
-        The values are kept if the client may see those of the row `key`.
+        The values are kept if the client may view environment variables in the namespace of the row `key`.
         """
         need = self.env_need
         if need is None or context.identity.reach(need).holds(find_namespace(context.state, self.table, key)):

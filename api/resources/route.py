@@ -40,9 +40,10 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
         listing: set if the response is a list.
         subject: the row that the ETag and If-Match refer to.
         owner: the row whose namespace determines the permission, if that is not the subject.
-        sifted: whether the handler itself filters out everything outside the caller's scope, `Call.reach`.
-        of_state: whether the response depends only on the State, the query, `Call.reach` and the scope of VIEW_ENV, and
-            not on the node.
+        sifted: whether the handler itself filters out everything outside the namespaces that the caller may access
+            (`Call.reach`).
+        of_state: whether the response depends only on the State, the query, the namespaces that the caller may access,
+            and the caller's permission to view environment variables, but not on the node.
         counted: False if the request itself does not count toward the user's rate limit, because its operations do.
         probe: whether monitors and load balancers poll it, which exempts it from all rate limits.
         upload: whether the body is streamed in chunks (`Call.pieces`) and may have any length.

@@ -49,7 +49,7 @@ def collect_contents(
     *,
     is_strict: bool = True,
 ) -> StackContents:
-    """Return a namespace's contents. If given, `objects` are saved instead of its stack's current deploy.
+    """Return a namespace's contents. If given, `objects` are saved instead of the live apps and jobs.
 
     Raises:
         SecretUnavailable: this node cannot decrypt a value. If `is_strict` is false, the value is listed in `omitted`

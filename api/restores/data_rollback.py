@@ -62,7 +62,7 @@ async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_pa
 
 
 def _find_later_restore(state: State, undone: Sequence[StackDeploy]) -> int:
-    """Return the number of a restore that has already gone back past these deploys, or 0 if there is none.
+    """Return the number of a restore that has already undone the `undone` deploys, or 0 if there is none.
 
     The state from just before these deploys would then be newer than the current state.
     """

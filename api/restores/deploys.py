@@ -49,7 +49,8 @@ def find_stable_objects(state: State, stack: str) -> ReplacedObjects | None:
 def add_deploy(state: State, contents: StackContents, objects: ReplacedObjects | None) -> StackContents:
     """Add the stack's current deploy and the state of its migrations to `contents`.
 
-    `objects` are the stable objects that `contents` holds instead of the live ones, if any.
+    `objects` are the apps and jobs of the last successful deploy, if `contents` holds those instead of the live apps
+    and jobs.
     """
     stack = contents.namespace
     if (row := state.stack_states.get(stack)) is None:

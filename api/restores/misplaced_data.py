@@ -1,4 +1,4 @@
-"""Points a recovery point's databases back at their volumes, if they were writing elsewhere at backup time.
+"""Repairs a stack backup's databases that were writing outside their volumes when it was taken.
 
 That happens when a secret variable has changed a database's data directory.
 """

@@ -25,7 +25,8 @@ def save_git_variables(
 ) -> StackContents:
     """Add to `contents` the git stack variables that version 0.7.0 stored in the pipeline, which is not backed up.
 
-    `version` is the version of the settings in `contents`, or None for the newest. Raises SecretUnavailable.
+    Version 0.7.0 did not keep these variables in the stack's settings. `version` is the version of the settings in
+    `contents`, or None for the newest. Raises SecretUnavailable.
     """
     stack, saved = contents.namespace, contents.secrets.get(SETTINGS_SECRET)
     if state.feature_level < ONE_VARIABLE_STORE or stack in state.previews or _is_omitted(contents):

@@ -53,7 +53,7 @@ class LoadedRecoveryPoint(Struct, frozen=True):
 
     Attributes:
         warnings: warnings about data that the point lacks.
-        doubt: why this point may be the wrong choice for a user who named no point.
+        doubt: why this recovery point may be the wrong default, if the user did not choose one; otherwise "".
     """
 
     point: RecoveryPoint
@@ -180,7 +180,8 @@ def _require_within(contents: StackContents, stack: str) -> None:
 def add_latest_commits(state: State, found: LoadedRecoveryPoint) -> tuple[VolumeRestore, ...]:
     """Return the volume restores, set to replay the WAL archive for databases whose data is lost.
 
-    For data that still exists, replaying those commits would repeat the damage that the restore is meant to undo.
+    For data that still exists, replaying the archived commits would repeat the damage that the restore is meant to
+    undo.
     """
     databases = (each.volume for each in found.contents.databases.values())
     lost = {name for name in databases if not has_data(state, find_volume(state, found.source.stack, name))}

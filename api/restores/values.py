@@ -37,7 +37,8 @@ _ROUTES = {
 class ValuePlan:
     """The plan for restoring secrets and config files, whose operations are in `changes`.
 
-    The permissions recorded for a new version exceed neither `rights` nor those of its original author.
+    Each new version records its author's permission level, capped at both `rights` and the level of the saved version's
+    author.
     """
 
     def __init__(self, keys: DecryptionDeps, state: State, contents: StackContents, rights: AuthorRights) -> None:

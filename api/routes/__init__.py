@@ -2,7 +2,7 @@
 
 resource_types.py    the route modules in the order of the OpenAPI document, and their resource types
 delegation.py        limits the permissions that a client may grant
-lock_out.py          rotates the keys and tokens that a removed machine knows
+lock_out.py          locks out a removed machine by rotating the keys and tokens that it knows
 tenant_bodies.py     request bodies for creating and updating tenants
 tenant_contents.py   the operations that delete everything in a tenant's namespaces
 top_level_domains.py  detects namespace names that would shadow public or local domains in containers
@@ -30,14 +30,14 @@ volumes.py           volumes; volume_data.py: their data; backup_schedules.py: t
 backups.py           stack backups and their recovery points; backup_policy.py: the backup policy
 volume_copies.py     volume replication; volume_moves.py: live migration of volumes
 volume_files.py      individual files in a volume
-database_logins.py   connection details and the URL of a stack's added database
+database_logins.py   connection details and the URL of a stack's managed database
 databases.py         databases: replication, point-in-time recovery and major upgrades
 survival.py          failure impact: what stops if a node fails
 volume_undo.py       what replacing a volume's data would lose, and how to undo that
 earlier_backups.py   warns about other clusters' backups in a schedule's target
 stored_dumps.py      loads a backup schedule's dumps into an app
 wal_archive_hint.py  warns if the WAL archive is newer than the backup being restored
-kept_copies.py       retained data: former volume data that is no longer in use
+kept_copies.py       retained data: replaced volume data that is kept for recovery
 domains.py           domains; certificates.py: their certificates
 addresses.py         floating addresses; address_checks.py: checks that a new address is free
 secrets.py           secrets; config_files.py: config files

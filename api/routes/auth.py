@@ -166,7 +166,9 @@ async def login(call: Call) -> Response:
 
 
 def start_session(call: Call, user: User, login: str, *, longest_s: float = math.inf) -> LoginAnswer:
-    """Issue a token for an authenticated user, and record that in the audit log. `login` is as in `AuditNote`."""
+    """Issue a token for an authenticated user, and record that in the audit log. `login` is the login method, such as
+    `password`.
+    """
     session_id = secrets.token_hex(16)
     call.services.journal.note(
         user_id=user.id,
@@ -197,7 +199,7 @@ def start_session(call: Call, user: User, login: str, *, longest_s: float = math
 
 
 def _list_servers(state: State) -> list[str]:
-    """Return the API URLs of the oldest members. They are the least likely to be removed, unlike node pool machines."""
+    """Return the API URLs of the oldest nodes, which are less likely to be removed than autoscaled machines."""
     members = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT)
     oldest = sorted(members, key=lambda node: (node.joined_at_s, node.id))[:_MAX_SERVERS]
     return [format_origin("https", node) for node in oldest]

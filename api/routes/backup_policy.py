@@ -103,7 +103,7 @@ def _merge_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
 def _require_all_permissions(call: Call) -> None:
     """Require every permission, since the repository's passphrase exposes all the cluster's data, secrets and keys.
 
-    Also raises Conflict if the cluster is only a dry run of a recovery.
+    Also raises Conflict if this cluster is a disaster recovery rehearsal.
     """
     for need in call.services.table.needs:
         call.identity.authorise_in(need, None)
@@ -160,7 +160,7 @@ async def init_backups(call: Call) -> Response:
 async def _refuse_exposed(
     call: Call, known: BackupPolicy, target: Target, secret_key: str | None, passphrase: str
 ) -> None:
-    """Require a new key and passphrase for a new repository if a locked-out node may know the old ones.
+    """Require a new key and passphrase for a new repository if a removed node may know the old key and passphrase.
 
     Raises InvalidRequest, and also StoreError.
     """

@@ -104,7 +104,7 @@ def _target(call: Call, given: DirectoryTarget | S3Body, known: BackupSpec | Non
 
 
 def _is_guarded(call: Call, given: S3Body, known: BackupSpec | None) -> bool:
-    """Return whether nodes must verify the address of the S3 endpoint, which depends on who chose the location.
+    """Return whether nodes must verify the S3 endpoint's address, because a non-admin chose the location.
 
     An admin who only suspends a member's schedule therefore does not approve its endpoint, and a member who only gives
     an admin's schedule a new key does not break it.
@@ -148,7 +148,10 @@ def _spec(call: Call, body: ScheduleBody, known: BackupSpec | None = None) -> Ba
 
 
 def _complete_dump(call: Call, spec: BackupSpec, known: BackupSpec | None, *, approve: bool) -> BackupSpec:
-    """Fill in the app and the approval of the dump in `spec`, whose volume must be a key. Raises InvalidRequest."""
+    """Fill in the app that runs the schedule's database dump, and the approval of its command.
+
+    The volume in `spec` must already be resolved to a key. Raises InvalidRequest.
+    """
     volume, dump = call.state.volumes.get(spec.volume), spec.dump
     if dump is None:
         return spec
@@ -227,7 +230,7 @@ def _get_location_key(spec: BackupSpec) -> tuple[str | None, ...]:
 
 
 async def _check_target(call: Call, spec: BackupSpec) -> list[str]:
-    """Return warnings about the target of a schedule that was just written, using the key the cluster gave it."""
+    """Return warnings about other clusters' backups in the target of a schedule that was just written."""
     state = call.committed_state
     volume = state.volumes.get(spec.volume)
     found = [] if volume is None else state.list_backup_schedules(volume.name)

@@ -192,7 +192,7 @@ async def run_backups(call: Call) -> Response:
     ]
     command = RequestStackBackups(tuple(stacks), with_state=call.reach.everywhere and not body.stacks)
     await call.propose(command)
-    # Any backup that begins after `state` includes everything that was written before this request.
+    # A backup that starts after this state snapshot includes everything that was written before this request.
     numbers = {stack: get_stack_backup(state, stack).next_number for stack in stacks}
     return Response(RequestedBackups(numbers, command.with_state), status=202)
 
@@ -236,7 +236,7 @@ async def _set_pinned(call: Call, *, is_pinned: bool) -> Response:
     with use_repository(call) as repository:
         points = (await repository.list_points(stack)).points
         own = (each for each in points if call.reach.everywhere or has_same_owner(call.state, each))
-        # Without its manifest, a point has no known owner.
+        # A recovery point without a manifest has no known owner.
         point = await _find_point(repository, own, stack, wanted, or_unlisted=call.reach.everywhere and not is_pinned)
         try:
             await repository.set_pinned(point, is_pinned=is_pinned)

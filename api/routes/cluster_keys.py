@@ -92,7 +92,7 @@ def _audit_and_respond(call: Call, fingerprint: str, message: str, *, status: in
 
 
 async def list_keys(call: Call) -> Response:
-    """List the gossip keys, those in use first."""
+    """List the gossip keys, with the keys in use first."""
     return await call.paginate(list_key_items(await call.deps.gossip_keys.list()), lambda item: item)
 
 

@@ -37,7 +37,9 @@ async def write(call: Call) -> Response:
 
 
 def _find(call: Call) -> Task:
-    """Return the container that the path names, after checking that the client may enter it. Raises ApiError."""
+    """Return the container that the path names, after checking that the client may access its files. Raises
+    ApiError.
+    """
     task = find_placed(call)
     authorise_entry(call.state, call.author, task, f"container {task.id}")
     return task

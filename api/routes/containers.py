@@ -94,7 +94,10 @@ def find(call: Call) -> Task:
 
 
 def find_placed(call: Call) -> Task:
-    """Like `find`, but also raise NotFound if the task is not placed on a node."""
+    """Return the task (container) that the request's path names.
+
+    Raises NotFound if the task does not exist, or is not placed on a node.
+    """
     task = find(call)
     if task.node_id is None and task.has_completed:
         raise NotFound(f"container {task.id!r} has completed on a node that was removed since")
@@ -252,7 +255,7 @@ def _format_logs_response(call: Call, lines: list[LogLine], left_out: int) -> Re
 
 
 async def _find_task_with_logs(call: Call) -> Task:
-    """Like `find_placed`, but also find removed containers whose log a node still has."""
+    """Return the task (container) that the path names, including a removed task whose log a node still has."""
     container_id = call.path["container_id"]
     if container_id not in call.state.tasks:
         for key in call.state.find(lookups.DEPLOYMENTS_BY_FAILED_REPLICA, container_id):

@@ -25,7 +25,7 @@ from consensus.queries.stacks.stack_deploys import find_row, list_replicas
 
 
 class DatabaseLoginAnswer(Struct, frozen=True, kw_only=True):
-    """The connection details of an added database, without its password.
+    """The connection details of a database added to a stack, without its password.
 
     Attributes:
         url: the URL that the stack's services use, with ``***`` as the password.
@@ -49,7 +49,7 @@ class DatabaseLoginAnswer(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseUrlAnswer(Struct, frozen=True, kw_only=True):
-    """The URL of an added database, including its password.
+    """The URL of a database added to a stack, including its password.
 
     `local_url` is the URL to use while the `port-forward` command from the connection details runs.
     """
@@ -70,7 +70,7 @@ def _find(call: Call) -> tuple[App, Engine, Secret]:
 
 
 async def get_database_login(call: Call) -> Response:
-    """Get the connection details of an added database.
+    """Get the connection details of a database added to a stack.
 
     They include the commands that connect a local client and import a dump.
     """
@@ -91,7 +91,7 @@ async def get_database_login(call: Call) -> Response:
 
 
 async def get_database_url(call: Call) -> Response:
-    """Reveal the URL of an added database, including its password.
+    """Reveal the URL of a database added to a stack, including its password.
 
     The request is recorded in the audit log.
     """

@@ -63,7 +63,8 @@ class RestoreRangeView(Struct, frozen=True, kw_only=True):
     Attributes:
         is_present: whether the range belongs to the database's current data. Other ranges are from before a restore or
             an upgrade, or from another cluster.
-        history: the ID of one continuous history of the data. Each restore, upgrade and new database starts a new one.
+        history: the ID of one continuous history of the data. Each restore, upgrade and new database starts a new
+            history.
         is_latest: whether a restore to ``latest`` uses this range. It is false for all ranges if the history must be
             named explicitly.
         cluster_id, node_id: where the server ran at the history's last base backup; null if unknown.
@@ -101,8 +102,8 @@ class DatabaseRestoreBody(Struct, frozen=True, forbid_unknown_fields=True):
     Attributes:
         to: an RFC 3339 time, in UTC by default. The result contains the transactions committed by then. ``latest``
             means the end of the archive.
-        history: the `history` of a range. Defaults to the one with the newest real data, as opposed to that of a new,
-            empty database.
+        history: the ID of the data history to restore from, as listed with the restore ranges. Defaults to the history
+            with the newest real data, skipping the history of a new, empty database.
         node: the node that receives the data if the database's node is lost. Defaults to any node.
         replace: whether to replace the live database's data. By default, the data goes to a new app and a new volume.
         new_name: the name of that new app and volume. Defaults to the database's name with ``-restored`` appended.
@@ -125,7 +126,8 @@ class DatabaseRestoreAnswer(Struct, frozen=True, kw_only=True):
     Attributes:
         name: the app that has the restored data, which is in `volume`.
         backup: the base backup on which the WAL was replayed.
-        warnings: warnings about damaged backups that were skipped, and about other data that the user may have meant.
+        warnings: warnings about damaged backups that were skipped, and about other data histories that the user may
+            have meant to restore.
     """
 
     name: str

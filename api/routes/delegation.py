@@ -19,7 +19,7 @@ from consensus.encoding.timestamp import format_utc
 def find_excess_permission(
     needs: Iterable[RequiredPermission], identity: Identity, grant: Grant, *limits: Grant
 ) -> RequiredPermission | None:
-    """Return the first of `needs` that `grant` allows, within `limits`, in a namespace where `identity` lacks it."""
+    """Return the first permission in `needs` that `grant`, capped by `limits`, allows but `identity` lacks."""
     for need in needs:
         reach = grant.reach(need)
         for limit in limits:

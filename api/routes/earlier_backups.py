@@ -1,4 +1,4 @@
-"""Warns if a backup schedule's target holds backups that the schedule did not make, as after losing a cluster."""
+"""Warns if a backup schedule's target holds backups that the schedule did not make, such as a lost cluster's."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ LISTING_TIMEOUT_S = 5.0
 async def warn_about_earlier_backups(
     call: Call, schedule: BackupSchedule, *, unless_like: BackupName | None = None
 ) -> str:
-    """Return a warning with the command that restores the latest such backup, or "" if there are none.
+    """Return a warning if the schedule's target holds backups from another cluster or schedule, or else "".
 
-    With `unless_like`, only backups of a different data lineage than that backup's count.
+    The warning includes the command that restores the latest such backup. With `unless_like`, backups in the same data
+    lineage as that backup are ignored.
     """
     state, spec = call.deps.replica.state, schedule.spec
     volume, stored, failure = state.volumes[spec.volume], None, f"no response within {LISTING_TIMEOUT_S:g} s"

@@ -77,7 +77,10 @@ def _env(text: str | None) -> dict[str, str]:
 
 
 async def forward_port(call: SocketCall) -> None:
-    """Connect to a container's port. Messages are as for exec: stdin goes to the port, and stdout comes from it."""
+    """Connect to a container's port.
+
+    Each binary message starts with its channel. Channel 0 carries data to the port, and channel 1 carries data from it.
+    """
     deps, task = call.services.deps, _find(call)
     port = call.query.integer("port", least=1, most=65535)
     if port is None:
@@ -89,7 +92,7 @@ async def forward_port(call: SocketCall) -> None:
 
 
 def _find(call: SocketCall) -> Task:
-    """Return the container that the path names, if the client may enter it. Raises NotFound, PermissionDenied."""
+    """Return the container that the path names, if the client may exec into it. Raises NotFound, PermissionDenied."""
     container_id = call.path["container_id"]
     task = call.services.deps.replica.state.tasks.get(container_id)
     if task is None:

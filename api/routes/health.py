@@ -76,9 +76,9 @@ class HealthAnswer(Struct, frozen=True, kw_only=True):
     """The health of the cluster.
 
     Attributes:
-        status: ``degraded`` while a component is not healthy, a component of a daemon is failing, or an alert is
-            critical; ``unhealthy`` if there is no leader, or if this node's copy of the state has diverged from the
-            others.
+        status: ``degraded`` while any node, container or service is not healthy, a component of a daemon is failing, or
+            an alert is critical; ``unhealthy`` if there is no leader, or if this node's copy of the state has diverged
+            from the others.
         stale: whether the node has no leader. In that case containers and services are ``unknown``, the alerts are the
             last ones that it received, and only the nodes that it hears from by gossip count as healthy.
     """
@@ -146,7 +146,7 @@ class NodeHealthAnswer(Struct, frozen=True, kw_only=True):
 HEALTH_COUNT_NEED = RequiredPermission(Access.VIEW, "containers:read")
 """The permission that a client needs for a container to be included in its health counts."""
 _DEGRADING_ALERT_KINDS = (AlertKind.POOL_FAILED, AlertKind.LINK_BROKEN, AlertKind.DISK_SLOW)
-"""Alert kinds that mark the cluster as degraded even if they are not critical, since they are its own faults."""
+"""Alert kinds that mark the cluster as degraded even if they are not critical, since they are infrastructure faults."""
 
 
 def _component(total: int, healthy: int, unhealthy: int, unchecked: int = 0) -> Component:

@@ -353,7 +353,7 @@ async def upgrade(call: Call) -> Response:
     given = secret_redaction.restore_hidden(body.values, present.values)
     values = overlay_values(present.values, given) if keeps else given
     name, namespace, number = get_release_name(secret), secret.namespace, secret.version + 1
-    # A chart can look up the data of hooks, which no check has seen if those hooks never ran.
+    # A chart can look up the Secrets and ConfigMaps of hooks, which have not passed admission if those hooks never ran.
     if values != body.values or any(
         is_hook(each) and each["kind"] in ("Secret", "ConfigMap") for each in present.objects
     ):

@@ -152,7 +152,7 @@ async def _collect_from_nodes(
 
 
 async def list_node_images(state: State, nodes: Nodes, node_id: str | None) -> list[ImageItem]:
-    """List the images on one node or on all nodes, sorted by name. Raises GatewayErrors and InvalidRequest."""
+    """List the images on one node or on all nodes, sorted by name. Raises GatewayError and InvalidRequest."""
     found, unanswered = await _collect_from_nodes(state, nodes, node_id, LIST)
     found.sort(key=lambda each: (each[1].names or each[1].digests, each[0]))
     return [

@@ -53,7 +53,8 @@ class KeptFile(Struct, frozen=True, kw_only=True):
 
     Attributes:
         change: `missing` if only the kept copy has it, `modified` if the copy has a different version, or `deleted`.
-        recoverable: whether it can be copied back: it is `missing`, and is neither part of a database nor a lock file.
+        recoverable: whether the file can be copied back into the volume, which requires that it is `missing`, and is
+            neither part of a database nor a lock file.
     """
 
     path: str

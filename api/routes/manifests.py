@@ -43,7 +43,8 @@ class ManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         objects: the parsed YAML documents of the manifests.
         namespace: the namespace of all objects. Defaults to the namespace in their metadata.
         dry_run: whether to return the changes without making them.
-        stage, atomic, timeout: the same as in a stack deploy. Only used when a stack is deployed from git.
+        stage, atomic, timeout: the deploy stage, automatic rollback and time limit, as in a stack deploy. Only used
+            when a stack is deployed from git.
     """
 
     objects: list[dict[str, Any]]

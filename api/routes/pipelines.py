@@ -327,7 +327,7 @@ async def trigger(call: Call) -> Response:
 
 
 async def rerun(call: Call) -> Response:
-    """Start a run with the commit of an earlier one, and the current settings of the pipeline."""
+    """Start a run with the commit of an earlier run, and the current settings of the pipeline."""
     run = _require_run(call)
     return _make_trigger_response(run.pipeline, await call.propose(RerunPipeline(run.id)))
 

@@ -30,6 +30,7 @@ async def _serve_requests(others: Sequence[SocketRoute], call: SocketCall) -> No
 def make_socket_route(others: Sequence[SocketRoute]) -> SocketRoute:
     """Return the route of the REST-over-WebSocket endpoint.
 
-    Its greeting message lists those of the `others` WebSocket routes that the client may open.
+    `others` are the API's other WebSocket routes. The endpoint's greeting message tells the client which of these
+    routes it may open.
     """
     return SocketRoute(path="/requests", access=Access.SELF, permission="", handler=partial(_serve_requests, others))

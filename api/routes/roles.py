@@ -102,7 +102,8 @@ ROLE = ResourceType(
 def _process_engine_warning(call: Call, role: OwnRole) -> str:
     """Return a warning to append to the response message, or an empty string.
 
-    The warning explains how the process engine affects a role whose write access is limited to specific namespaces.
+    The warning applies to a role whose write access is limited to specific namespaces, if nodes use the process engine,
+    which runs apps as plain processes instead of containers.
     """
     scopes = (resolve_scope(call.state, each.scope) for each in role.permissions if each.verb != "read")
     note = explain_engines(call.state, {namespace for scope in scopes for namespace in scope or ()})

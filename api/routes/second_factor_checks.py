@@ -23,7 +23,7 @@ Code = Annotated[str, Meta(max_length=64)]
 async def check_login_code(call: Call, user: User, code: str | None) -> str:
     """Verify and consume the 2FA code of a user whose password was correct.
 
-    Returns the login method, as recorded in `AuditNote`.
+    Returns the login method for the audit log, such as `totp` or `recovery-code`.
 
     Raises:
         CodeRequired: the user has enabled 2FA, but the request has no code.

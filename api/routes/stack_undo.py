@@ -33,8 +33,8 @@ class StackChangeUndoBody(Struct, frozen=True, forbid_unknown_fields=True, omit_
 async def undo_stack_change(call: Call) -> Response:
     """Undo the last change of a stack's code or settings, without a build.
 
-    Databases added with `hivemind database add`, their passwords, volumes, domains and route guards are not rolled
-    back.
+    Databases added with `hivemind database add`, their passwords, volumes, domains and the access controls of routes
+    are not rolled back.
     """
     body = await call.decode_body(StackChangeUndoBody) if await call.has_body() else StackChangeUndoBody()
     require_visible_apps(call)

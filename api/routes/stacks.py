@@ -84,8 +84,8 @@ class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defa
     Attributes:
         checkpoint: the checkpoint from the deploy's response. The request is rejected if there has been another deploy
             since.
-        failed: the apps and jobs that have failed. The rollback happens only if the deploy changed one of them that
-            worked before. An empty list means that the deploy itself failed.
+        failed: the apps and jobs that have failed. The rollback happens only if the deploy changed a listed app or job
+            that worked before. An empty list means that the deploy itself failed.
     """
 
     checkpoint: str | None = None
@@ -185,7 +185,7 @@ def parse_stack_name(text: str) -> str:
 async def revert_stack(call: Call) -> Response:
     """Roll back the apps, jobs and network policies that the last deploy has changed.
 
-    The data in volumes stays as it is. Without `failed`, a second request undoes the first.
+    The data in volumes stays as it is. Without `failed`, a second request undoes the first rollback.
     """
     body = await call.decode_body(StackRevertBody) if await call.has_body() else StackRevertBody()
     require_visible_apps(call)
@@ -294,7 +294,7 @@ def _plan_other_deletions(call: Call, stack: str) -> dict[str, Operation]:
 
 
 def plan_git_disconnect(state: State, stack: str) -> dict[str, Operation]:
-    """Return the operation that disconnects a stack from its git repository, keyed by its title.
+    """Return the API request that disconnects a stack from its git repository, as {display name: request}.
 
     The result is empty if the stack is not deployed from git.
     """

@@ -122,7 +122,7 @@ def _require_managed_tenant(call: Call) -> Tenant:
     """
     tenant = _require_visible_tenant(call)
     identity = call.identity
-    # A key acts as the owner only if it was created with all of the owner's permissions in the tenant.
+    # An API key counts as the owner only if it was created with the admin role in this tenant.
     is_unrestricted = all(key.tenants.get(tenant.id) == Role.ADMIN for key in identity.keys)
     if identity.user_id != tenant.owner_id or not is_unrestricted:
         identity.authorise(_UPDATE)
@@ -135,7 +135,7 @@ def _is_in_use(state: State, namespace: str) -> bool:
     return (
         namespace == DEFAULT
         or any(permission.scope == scope for role in state.roles.values() for permission in role.permissions)
-        # Tasks and runs are covered by their specs, and alerts only refer to other rows.
+        # Tasks and job runs need no check, because their apps and jobs are checked. Alerts only refer to other rows.
         or any(
             state.get_members(each, namespace) for each in (*lookups.IN_NAMESPACE.values(), lookups.PREVIEWS_BY_STACK)
         )

@@ -1,7 +1,8 @@
 """Detects namespace names that would shadow public or local DNS domains inside containers.
 
-Containers resolve the service `example` in a namespace `com` as ``example.com``. top_level_domains.txt lists the names
-of three or more ASCII letters in IANA's root zone, from the ICANN section of the Public Suffix List of December 2026.
+Inside containers, a service `example` in a namespace `com` would get the DNS name ``example.com``.
+top_level_domains.txt lists the names of three or more ASCII letters in IANA's root zone, from the ICANN section of the
+Public Suffix List of December 2026.
 """
 
 from __future__ import annotations

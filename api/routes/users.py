@@ -157,7 +157,7 @@ async def delete_user(call: Call) -> Response:
     """Delete a user.
 
     Automations that the user owns are stopped, with an alert, if they run external code, send data out or have node
-    access. You become the owner of the user's other automations. `warnings` names each affected object.
+    access. The caller becomes the owner of the user's other automations. `warnings` names each affected object.
     """
     user_id, heir = call.path["user_id"], call.query.text("hand_to") or ""
     if user_id in call.state.users:

@@ -1,4 +1,7 @@
-"""API routes for replicated volumes: update the replication policy, and promote a replica to writer."""
+"""API routes for replicated volumes: update the replication policy, and promote a replica to writer.
+
+The writer is the only node on which containers mount the volume. The other nodes hold replicas of its data.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +62,8 @@ class VolumeChangeBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The request to update a local volume. Omitted fields are unchanged.
 
     Attributes:
-        copies: the number of nodes that hold the data, including the writer. Surplus replicas are deleted.
+        copies: the number of nodes that hold the data, including the writer (the node that mounts the volume). Surplus
+            replicas are deleted.
         pooled: whether to keep the data in the storage pool even if the volume is not replicated.
         max_loss: the maximum replication lag at which a replica is promoted automatically.
         failover: `manual` disables automatic failover, so that only a user can promote a replica.
@@ -172,7 +176,7 @@ def _warn_of_change(state: State, volume: Volume, body: VolumeChangeBody) -> Ite
 
 
 def authorise_companions(call: Call, volume: Volume) -> None:
-    """Raise PermissionDenied if the volume is mounted together with one that the user may not change.
+    """Raise PermissionDenied if a container mounts this volume with another that the user may not change.
 
     Only apps created by the first version of Hivemind can mount the volumes of other namespaces.
     """

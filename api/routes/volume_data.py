@@ -174,7 +174,7 @@ def find_snapshot(call: Call, volume: Volume, name: str) -> Volume:
 def _require_unused(call: Call, volume: Volume, node_id: str | None, *, other_way: str = "") -> None:
     """Raise Conflict if containers that use the volume prevent replacing its data on `node_id`.
 
-    `other_way` suggests an alternative, and is appended to the error message.
+    `other_way` is text that suggests an alternative to stopping the apps, and is appended to the error message.
     """
     name, users = volume.name, list_blocking_users(call.state, volume, node_id)
     if users and all(task.is_ended_attempt for task in users):
@@ -282,8 +282,8 @@ async def sync(call: Call) -> Response:
 async def restore_stored(call: Call) -> Response:
     """Restore a volume from a scheduled backup, by default the newest.
 
-    Restoring an archive requires that no container mounts the volume. A dump is loaded by a command in the app, which
-    must be running.
+    Restoring an archive requires that no container mounts the volume. A database dump is loaded by running a command in
+    the app's container, so the app must be running.
     """
     volume, body = require_local_volume(call), await call.decode_body(RestoreBody)
     schedule = find_schedule(call, body.schedule)
@@ -385,8 +385,8 @@ def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
 def _choose_any_node(call: Call, volume: Volume) -> str:
     """Choose a node for a volume that has none, preferring the local node.
 
-    Skip nodes that the volume's tenant may not use, and avoid nodes that cannot have a storage pool: a deploy fills its
-    folder volumes before the cluster knows whether they belong in the pool.
+    Skip nodes that the volume's tenant may not use, and avoid nodes that cannot have a storage pool: a deploy uploads
+    local folders into volumes before the cluster knows whether those volumes need the pool.
     """
     own = call.deps.cluster.node_id
     ready = sorted(node.id for node in call.state.nodes.values() if node.schedulable)

@@ -57,13 +57,15 @@ def suggest_pool(state: State, volume: Volume) -> str:
 
 
 def _list_unpooled(state: State, volume: Volume) -> list[str]:
-    """List the volumes, among this one and those mounted with it, whose data is outside the storage pool."""
+    """List the volumes whose data is outside the storage pool, among `volume` and the volumes mounted with it."""
     names = list_with_data(state, find_companions(state, volume.name), str(volume.node_id))
     return [name for name in names if not is_in_pool(state, name)]
 
 
 async def hand_over(call: Call, volume: Volume, to: str) -> list[str]:
-    """Move the volume's group to node `to`, wait for the move, and return the group's other volumes.
+    """Move the volume and the volumes grouped with it to node `to`, and wait until the move has finished.
+
+    Returns the names of the other volumes that moved.
 
     The move continues even if the request ends.
 

@@ -135,7 +135,8 @@ async def preview_replacement(call: Call) -> Response:
 
 
 async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None:
-    """Return the source of the data that the operation `order` would put into the volume.
+    """Return the source of the data that the requested operation (`order`: restore, rollback, reset or undo) would put
+    into the volume.
 
     Returns None for a reset, and for a restore from an uploaded file. Raises ApiError or VolumeError.
     """
@@ -193,7 +194,7 @@ def _list_apps(call: Call, volume: Volume) -> str:
 
 
 async def undo_volume(call: Call) -> Response:
-    """Undo the last restore, rollback, reset or folder deploy of a volume.
+    """Undo the last restore, rollback or reset of a volume, or the last deploy of a folder into it.
 
     Outside the storage pool, the undo of a deploy reverts only the files that the deploy changed.
     The volume's apps restart with the previous data. The current data is retained as well, so a second undo returns to

@@ -81,7 +81,7 @@ def _make_item(context: ReadContext, key: str) -> VolumeItem:
     item = volume_item(state, volume, users.get(key, []), replication)
     if replication is None or not replication.fenced or context.cluster.leader_id is not None:
         return item
-    # Without a leader the state may be stale, and the writer's lease may have expired since.
+    # Without a leader the state may be stale, and the write lease of the volume's node may have expired.
     copies = [replace(each, state="unknown") if each.state == "writing" else each for each in replication.copies]
     return replace(item, replication=replace(replication, copies=copies), message=item.message or _MAYBE_FENCED)
 

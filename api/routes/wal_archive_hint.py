@@ -19,7 +19,7 @@ from runtime.volumes.results import VolumeError
 log = structlog.get_logger()
 
 _LISTING_TIMEOUT_S = 20.0
-"""Timeout for listing the archive. The restore does not need it, so a slow target must not delay it for long."""
+"""Timeout for listing the archive. The list is optional, so slow storage must not hold up the restore."""
 
 
 async def describe_newer_wal_archive(call: Call, volume: Volume, spec: BackupSpec, backup: str, node_id: str) -> str:

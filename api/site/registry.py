@@ -26,7 +26,7 @@ from runtime.registry.messages import TOKEN_USER, RegistryCaller, RegistryReques
 PUSH = RequiredPermission(Access.OPERATE, "apps:create")
 PULL = RequiredPermission(Access.VIEW, "apps:read")
 BODY_IDLE_S = 300.0
-"""The idle timeout for a blob upload. It matches that of the node's loopback registry."""
+"""The idle timeout for a blob upload. The node's loopback registry uses the same timeout."""
 
 
 def is_registry_path(path: str) -> bool:

@@ -52,7 +52,8 @@ class LazyFiles:
 def _make_policy(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
     """Return the Content Security Policy for a file.
 
-    `members` returns the origins of all nodes. A single-page app fails over to these when its own node goes down.
+    `members` returns the origins of all nodes. A single-page app fails over to another node when the node that served
+    it goes down.
     """
     if not (file.app or file.framed):
         return _CONTENT_SECURITY_POLICY

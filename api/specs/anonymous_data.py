@@ -23,7 +23,7 @@ from consensus.store.state import State
 
 
 async def warn_of_loss(call: Call, before: State, specs: Iterable[WorkloadSpec]) -> list[str]:
-    """Return a warning for each app that gets new anonymous volumes, as far as is known before it runs.
+    """Return a warning for each app that gets new anonymous volumes, as far as is known before the app runs.
 
     An image's `VOLUME` paths are known if this node has the image, or from the app's current replicas. `before` is the
     cluster state from before the deploy.

@@ -1,6 +1,7 @@
 """Permission checks for using secrets and config files in containers and routes.
 
-A user who controls a container's command can read everything mounted in it, so using them requires read permission.
+A user who controls a container's command can read everything mounted in it, so mounting a secret or config file
+requires permission to read it.
 """
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ def unpin(spec: W) -> W:
 
 
 def share_digests(pins: Pins, spec: WorkloadSpec) -> Pins:
-    """Return `pins` plus the digests of `spec`, for pinning its hooks.
+    """Return `pins` plus the digests of `spec`, so that the deploy's hooks are pinned to the same images.
 
     A migration hook must run the same version as its app.
     """
@@ -131,7 +131,7 @@ async def resolve(call: Call, images: Iterable[str], namespace: str, before: Wor
 
 
 def list_followed_images(specs: Iterable[WorkloadSpec], *, is_for_all: bool = False) -> list[str]:
-    """Return the unresolved tags that have `pull_policy: always`, or all unresolved tags if `is_for_all`."""
+    """Return the tags without a digest that have `pull_policy: always`, or all such tags if `is_for_all`."""
     images: list[str] = []
     for spec in specs:
         named: list[WorkloadSpec | SideContainer] = [spec, *spec.side_containers]

@@ -34,7 +34,7 @@ def is_from_catalog(state: State, spec: WorkloadSpec) -> bool:
 
 
 def changes_only_routes(state: State, stored: AppSpec, wanted: AppSpec) -> bool:
-    """Return whether the specs differ only in their routes, and in the ports and labels that declare these."""
+    """Return whether the specs differ only in their routes, and in the ports and labels that declare routes."""
 
     def strip(spec: AppSpec) -> AppSpec:
         labels = {name: value for name, value in spec.labels.items() if not name.startswith("traefik.")}
@@ -46,7 +46,7 @@ def changes_only_routes(state: State, stored: AppSpec, wanted: AppSpec) -> bool:
 
 
 class RunningImages:
-    """The image digests currently used by the `stored` specs, which are deployed together.
+    """The image digests that a group of apps or jobs (the `stored` specs) currently run.
 
     `warnings` collects the warnings from calls to `pin`.
     """

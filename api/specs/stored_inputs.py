@@ -28,7 +28,7 @@ def limit_to_author_permissions(call: Call, row: Versioned | None, namespace: st
     if row is None:
         return
     rights = find_author_permissions(call.state, row, version)
-    # Ignore the limits applied so far, so that an error names all the inputs that need approval.
+    # Ignore the permission limits applied so far, so that an error names all the inputs that need approval.
     own = replace(call.author, identity=replace(call.identity, input_limits=())).rights
     if lowest_permission_level(rights, own) == own:
         return

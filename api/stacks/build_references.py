@@ -1,4 +1,4 @@
-"""Substitutes the values of a stack's secret variables into an image build request. Pure."""
+"""Substitutes the values of a stack's secret variables into an image build request. Does no I/O."""
 
 from __future__ import annotations
 

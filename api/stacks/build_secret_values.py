@@ -1,4 +1,4 @@
-"""Extra values for build secrets: passwords of a stack's added databases, and a digest for the build cache."""
+"""Extra values for a stack's build secrets: managed database passwords, and a digest for the build cache."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ from runtime.engine.image_build import BuildRequest
 _NO_PASSWORD = b"not-created-yet"
 """Placeholder password for a database that does not exist yet.
 
-A preview's databases are created after its first build. No build can reach a database, so any password works.
+A preview environment's databases are created after its first build. No build can reach a database, so any password
+works.
 """
 
 

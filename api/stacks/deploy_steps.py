@@ -1,7 +1,7 @@
 """The steps of an atomic stack deploy that run after its submission: start, finish and roll back.
 
-The leader decides when each step is due. Each step is one batch that ends with a command conditional on the deploy's
-current version, so a superseded deploy changes nothing. All steps raise ApiError on failure.
+The leader decides when each step is due. Each step is one batch of Raft commands that ends with a command conditional
+on the deploy's current version, so a superseded deploy changes nothing. All steps raise ApiError on failure.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ async def start(services: Services, row: StackDeploy) -> None:
         await _start_after_restore(call, row)
         return
     if row.is_queued_rollback:
-        # This rollback has waited for the interrupted deploy's migration, so that migration cannot be run again.
+        # This rollback was queued until the interrupted deploy's migration ended, so the migration must not run again.
         await _return_to_checkpoint(call, row, StackDeployStatus.APPLYING)
         return
     plan = await trio.to_thread.run_sync(_plan_start, call.state, row, call.identity.reach(DISMISS).holds(row.stack))
@@ -61,8 +61,8 @@ async def start(services: Services, row: StackDeploy) -> None:
 async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     """Start a deploy that was queued behind a restore.
 
-    The restore has replaced all objects, secrets and files since the request, so all of them are deployed, not only the
-    ones that differed then.
+    The restore has replaced all objects, secrets and files since the request, so everything is deployed, not only the
+    objects that differed at the time of the request.
     """
     state, stack = call.state, row.stack
     objects = omit_objects(add_deletions(state, stack, row.objects), row.overridden)
@@ -93,7 +93,7 @@ async def finish(services: Services, row: StackDeploy) -> None:
 
 
 async def roll_back(services: Services, row: StackDeploy) -> None:
-    """Restore the objects that this deploy, and any deploys that it superseded, replaced."""
+    """Roll back a failed deploy: restore the objects replaced by it and by any deploys that it superseded."""
     call = _make_call(services, row, identify_recovery(services.deps.replica.state, row))
     call.is_recovery = True
     await _return_to_checkpoint(call, row, StackDeployStatus.ROLLING_BACK)

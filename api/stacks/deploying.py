@@ -139,7 +139,8 @@ async def deploy_project(
 ) -> StackAnswer:
     """Deploy a compose project as the stack `name`. Raises ApiError.
 
-    `secret_variables` and `more` are passed on to `deploy`. If given, `settings` replace the stack's stored settings.
+    `secret_variables` and `more` (extra API operations for the same batch) are passed on to `deploy`. If given,
+    `settings` replace the stack's stored settings.
     """
     if body.adopt and not (body.atomic or body.dry_run):
         raise InvalidRequest("adopt: `atomic` is required, because a failed adoption is rolled back")
@@ -329,7 +330,7 @@ def _source_matches_compose(
 
 
 def list_referenced_secrets(settings: StackSettings, source: StoredSource, files: ComposeFiles | None) -> Variables:
-    """Return the secret variables that the files received only as references.
+    """Return the secret variables that were substituted into the compose files as references, not as plaintext.
 
     A variable is omitted if its plaintext value was also in the client's environment.
     """
@@ -342,7 +343,9 @@ def list_referenced_secrets(settings: StackSettings, source: StoredSource, files
 
 
 async def authorise_source(call: Call, name: str, body: StackBody, secret_variables: Variables) -> None:
-    """Raise PermissionDenied if `source` differs from `compose` and describes a project the user may not deploy.
+    """Raise PermissionDenied if the uploaded files (`source`) describe a project that the user may not deploy.
+
+    Only checked if the files differ from the parsed project in `compose`.
 
     This check is needed because the next user who changes the stack starts from these files.
     """

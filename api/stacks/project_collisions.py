@@ -1,8 +1,8 @@
-"""Keeps apart different compose projects that are accidentally deployed to the same stack. Pure.
+"""Keeps apart different compose projects that are accidentally deployed to the same stack. Does no I/O.
 
-For example, the projects in `shop/docker` and `wiki/docker` are both named after their folder. A project that has none
-of the stack's services gets a number, which is stored as a label on its apps and jobs. Its later deploys then also
-leave the other project's services alone. The first project has no such label.
+For example, the projects in `shop/docker` and `wiki/docker` are both named after their folder. A project that shares no
+service with the stack gets a number, which is stored as a label on its apps and jobs. Later deploys use the label to
+avoid pruning the other project's services. The first project has no such label.
 """
 
 from __future__ import annotations
@@ -23,14 +23,16 @@ _KINDS = ("app", "job")
 def protect_other_projects(
     state: State, stack: str, wanted: DesiredObjects, *, is_asked: bool
 ) -> tuple[DesiredObjects, list[str]]:
-    """Add the project's label to `wanted`, and exempt other projects' services from pruning if `is_asked`.
+    """Label the desired objects with their project number, and exempt other projects' services from pruning.
+
+    The exemption applies only if `is_asked` is true.
 
     Returns the updated objects and the names of the exempted services.
     """
     rows = [row for table in ("apps", "jobs") for row in list_labelled(state, table, stack, LABEL, stack)]
     numbers = {short(row.name): row.spec.labels.get(PROJECT_LABEL, "") for row in rows}
     known = {*wanted.apps, *wanted.jobs, *(name for kind, name in wanted.spared if kind in _KINDS)}
-    # Services added through settings belong to no project, and may predate the first one.
+    # Services added through settings belong to no project, and may predate the first project.
     services = {} if wanted.settings is None else wanted.settings.services
     numbers = {name: number for name, number in numbers.items() if name not in services or services[name].spec is None}
     own = {number for name, number in numbers.items() if name in known}

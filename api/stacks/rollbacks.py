@@ -118,7 +118,8 @@ async def prepare_rollback(
 def _add_last_successes(state: State, stack: str, before: ReplacedObjects) -> ReplacedObjects:
     """Return the rollback target `before` with the last successful spec of each failed one-shot service.
 
-    One-shot services, such as migrations, run to completion. An earlier deploy may have left them failed.
+    One-shot services, such as migrations, run to completion. An earlier deploy may have left them in a failed state,
+    which a rollback should not restore.
     """
     row = state.stack_states.get(stack)
     if row is None or row.baseline is None:
@@ -126,7 +127,8 @@ def _add_last_successes(state: State, stack: str, before: ReplacedObjects) -> Re
     unproven = set(row.baseline.completed).difference(before.completed)
     names = sorted(name for name in unproven if name not in before.apps or before.apps[name] is not None)
     apps = before.apps | {name: row.baseline.apps[name] for name in names}
-    # If the source kept the failed one-shots, a settings change would start their dependents without them.
+    # If the stored stack definition kept the failed one-shot services, a settings change would start their dependents
+    # without them.
     rendering = row.baseline.rendering if names else before.rendering
     return replace(before, apps=apps, completed=[*before.completed, *names], rendering=rendering)
 
@@ -247,7 +249,7 @@ def add_deletions(state: State, stack: str, recorded: ReplacedObjects) -> Replac
 
 
 def rely_on_mounted_data(call: Call, stack: str, objects: ReplacedObjects) -> None:
-    """Limit the request to the permissions of those who wrote the data that privileged services would mount.
+    """Limit the request to the permissions of the authors of secrets and configs that privileged services mount.
 
     Once a privileged service is deleted, any member can overwrite the secrets and config files that it mounted.
     """

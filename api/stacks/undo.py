@@ -30,7 +30,7 @@ from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 _SETTLED_STATUSES = (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLING_BACK, StackDeployStatus.ROLLED_BACK)
-"""Statuses that leave the stack on one version. After any other deploy, it may run a mix of two versions."""
+"""Deploy statuses that leave the stack on one version. With any other status, it may run a mix of two."""
 
 
 class StackUndoAnswer(StackAnswer, frozen=True, kw_only=True):

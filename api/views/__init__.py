@@ -1,12 +1,12 @@
 """The API representations of resources: frozen Structs built from the replicated state, one file per type.
 
 address.py         floating addresses, with the nodes that hold them
-app.py             apps; image_update.py: the last check of their tags
+app.py             apps; image_update.py: the last check for newer images
 backup.py          backup schedules
 stack_backup.py    the backup policy, the backups of stacks, and recovery points
 cloud_instance.py  machines at cloud providers; node_pool.py: node pools
-container.py       containers, which are the state's tasks
-database.py        databases, with their protection and their archives
+container.py       containers (called tasks in the replicated state)
+database.py        managed databases, with their replication status and WAL archives
 database_commands.py  the commands that connect to an added database, and import a dump
 deployment.py      deployments
 job.py             jobs and their runs
@@ -15,28 +15,28 @@ network_policy.py  network policies
 security_policy.py  security policies; image_scan.py: vulnerabilities of images
 node.py            nodes; reboot.py: reboots of their machines
 overlay.py         the overlay network
-owner.py           automations and their owners
+owner.py           automations, such as pipelines and schedules, and the users who own them
 pipeline.py        pipelines; pipeline_run.py: their runs
 preview.py         previews of pull requests
 service.py         services
-stack.py           stacks; stack_source.py: the repositories that they follow; stack_deploy.py: their deploys
+stack.py           stacks; stack_source.py: their git repositories; stack_deploy.py: their deploys
 tenant.py          tenants and their usage
 build_changes.py   the request that changes the build settings of a stack
 certificate.py     certificates of domains
 versions.py        secrets, config files and their versions
-volume.py          volumes; replication.py: their copies on other nodes
-durable_responses.py  whether the guarantee of durable responses holds now
-replication_progress.py  what a volume waits for until it is protected
+volume.py          volumes; replication.py: their replicas on other nodes
+durable_responses.py  whether HTTP responses currently wait until writes are replicated
+replication_progress.py  the steps that remain until a volume is replicated
 domain.py          domains, with their routes and certificates
 differences.py     the differences between two specs or two texts
 env.py             hides the values of environment variables
 fields.py          copies the fields that two Structs have in common
 health_counts.py   the numbers of healthy and unhealthy nodes, containers and services
 lazy_mapping.py    a lazy mapping that computes values on access
-findings.py        the findings about a container
+findings.py        diagnoses of a container's problems
 slow_start.py      how long to wait for a replica's port to open, and advice for the meantime
 port_warnings.py   the warning about a service `web` that does not listen on its port
-guard_warnings.py  warnings about workloads whose guards a node without the overlay cannot enforce
+guard_warnings.py  warnings about access restrictions that a node without the overlay network cannot enforce
 failure_impact.py  what stops if a node fails
 stack_drift.py     a stack's unapplied commit and settings, and its manual changes
 stack_cause.py     the root cause of a failed deploy, its effect on the site, and the next step

@@ -145,8 +145,8 @@ class AppContainer(Struct, frozen=True, omit_defaults=True):
         unchecked: true if the container serves traffic without a health check. Omitted if false.
         message: a human-readable reason why the container is not running.
         findings: machine-readable diagnoses from the container's node.
-        unexpected_restarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
-            the restart for that exit.
+        unexpected_restarts: the number of restarts since the container last exited cleanly (code 0 after a stable run).
+            The restart that followed the clean exit is not counted.
         revision: the revision in the app's history that it runs, or null for a revision that is still being rolled out.
         standby: whether it belongs to the idle set of a blue-green deployment, which gets no requests.
         retired: whether it is being removed. Omitted if false.
@@ -227,7 +227,7 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
         warnings: warnings about data that a node failure would lose, replicas that run without network isolation, and a
             `PORT` that is not open.
 
-    The fields from `entrypoint` on are omitted if the app does not set them.
+    Optional settings, such as `entrypoint`, are omitted if the app does not set them.
     """
 
     mode: str

@@ -44,8 +44,8 @@ class ScheduleBody(BackupTiming, frozen=True, kw_only=True, omit_defaults=True, 
         passphrase: encrypts the backups, and is never returned. If an update omits it, the stored passphrase is kept.
             An empty string turns encryption off.
         dump: if set, each backup is the output of a command instead of an archive of the volume's files.
-        approve: whether to grant the dump commands the node access that the app currently has, even if the commands are
-            unchanged. New commands always get it. The user must have that access.
+        approve: whether to grant the dump commands the app's current host privileges, even if the commands are
+            unchanged. New commands always get these privileges. The user must be allowed to grant them.
         run_now: for a new schedule, whether to make the first backup as soon as the volume's apps are serving.
     """
 

@@ -49,7 +49,7 @@ class CloudInstanceItem(Struct, frozen=True, kw_only=True):
 def instance_items(state: State, found: FoundInstances, provider: str = "") -> Iterator[CloudInstanceItem]:
     """Yield the machines that providers list, then the cluster's own machines that are missing from the lists.
 
-    If `provider` is given, the latter are limited to that provider.
+    If `provider` is given, only that provider's missing machines are added.
     """
     cluster = "" if state.cluster is None else state.cluster.id
     own = {machine.operation: machine for machine in state.cloud_machines.values()}

@@ -27,7 +27,7 @@ class PortView(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A port of a container.
 
     Attributes:
-        node_port: the port at the container's `ip_address`, once it runs.
+        node_port: the port on which the container is reachable at its `ip_address`; null until the container runs.
     """
 
     container_port: int
@@ -103,8 +103,8 @@ class ContainerItem(Struct, frozen=True, kw_only=True):
         retired: whether it is being removed.
         message: a human-readable reason for its state.
         findings: machine-readable diagnoses of the main container, from its node.
-        unexpected_restarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
-            the restart for that exit.
+        unexpected_restarts: the number of restarts since the container last exited cleanly (code 0 after a stable run).
+            The restart that followed the clean exit is not counted.
     """
 
     id: str

@@ -265,7 +265,7 @@ def deployment_message(state: State, app: App | None, deployment: Deployment, no
 
 
 def _describe_progress(state: State, app: App | None, deployment: Deployment, now_s: float) -> tuple[str, str | None]:
-    """Return `message` and `awaits` of `DeploymentProgress`."""
+    """Return a deployment's progress message, and the user decision that it is waiting for, if any."""
     if deployment.status is DeploymentStatus.PENDING:
         return "Not executed yet", None
     if deployment.status is DeploymentStatus.COMPLETED:
@@ -332,7 +332,7 @@ def revision_item(state: State, app: App, entry: Revision) -> RevisionItem:
     spec = state.specs[app.name, entry.revision]
     body = msgspec.to_builtins(as_written(state, spec))
     if spec.is_global:
-        # The number of replicas follows from the nodes, and a spec of a global app must not set it.
+        # A global app runs one replica per node, so its spec must not set a replica count.
         body.pop("replicas", None)
     return RevisionItem(
         number=entry.number,

@@ -52,7 +52,7 @@ class DomainItem(Struct, frozen=True, kw_only=True):
     """A domain, with the apps that have routes on it.
 
     Attributes:
-        namespace: the namespace of its apps. If they are in several namespaces, that of the first app.
+        namespace: the namespace of its apps. If they are in several namespaces, the first app's namespace.
         url: the shortest URL that the domain serves.
         apps: empty for the domain of the dashboard and the API.
         certificate: null for plain HTTP.
@@ -139,7 +139,10 @@ def routes_by_domain(state: State, reach: NamespaceScope) -> Mapping[str, Domain
 
 
 def list_domain_names(state: State, reach: NamespaceScope, namespace: str | None) -> list[str]:
-    """Return the sorted keys of `routes_by_domain`; with `namespace`, only the domains of its apps."""
+    """Return the sorted names of the domains that the client may read.
+
+    If `namespace` is given, include only the domains of the apps in that namespace.
+    """
     own = get_api_domain(state) if reach.everywhere and namespace in (None, DEFAULT) else None
     namespaces = (reach if namespace is None else reach & NamespaceScope(frozenset({namespace}))).namespaces
     routes = state.list_terms(lookups.APPS_BY_TLS)

@@ -1,6 +1,7 @@
 """The API view of durable responses, which shows whether their guarantee currently holds.
 
-A route with `durable_responses` holds back each HTTP response until the writes before it are on a second node.
+A route with `durable_responses` holds back each HTTP response until the app's preceding volume writes are replicated to
+a second node.
 """
 
 from __future__ import annotations
@@ -77,7 +78,8 @@ def _find_problem(state: State, group: VolumeGroup) -> tuple[DurabilityState, st
     if group.failover is not None or has_lost_writer(state, group):
         return "blocked", f"node {group.writer}, which writes volume {short(name)}, is out of service"
     reason, gated = explain_out_of_sync(state, group), is_gated(state, group)
-    # The writer drops a failing mirror only when a response is waiting for it, so check the lag alerts too.
+    # The volume's writer node drops a failing mirror only when an HTTP response is waiting for that mirror, so check
+    # the lag alerts too.
     alerts = (AlertKind.COPY_LATE.id_of(live_id(name, node_id)) for node_id in group.in_sync_ids)
     if not reason and gated and all(each in state.alerts for each in alerts):
         reason = f"the replica of volume {short(name)} is lagging"

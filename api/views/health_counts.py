@@ -42,7 +42,8 @@ class _Contribution(NamedTuple):
 class HealthCounts:
     """Health counters that are updated by diffing each State against the previous one.
 
-    States may be passed in any order. Four tables of the previous State stay in memory. Not thread-safe.
+    Callers may pass `State` snapshots in any order, not only newer ones. Four tables of the previous State stay in
+    memory. Not thread-safe.
     """
 
     def __init__(self) -> None:

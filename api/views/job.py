@@ -54,7 +54,7 @@ class JobDetail(JobItem, frozen=True, kw_only=True):
     """A job with its spec.
 
     Attributes:
-        spec: a body of ``PUT /jobs/{name}``.
+        spec: a valid request body for ``PUT /jobs/{name}``.
     """
 
     spec: JobSpec
@@ -64,7 +64,7 @@ class RunItem(Struct, frozen=True, kw_only=True):
     """A run of a job.
 
     Attributes:
-        succeeded: how many of `completions` containers have succeeded.
+        succeeded: how many containers have succeeded, out of the required number `completions`.
         active: the number of containers that run.
         failures: the number of failed attempts.
         retry_at: when the next attempt after a failed one starts.

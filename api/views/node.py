@@ -190,7 +190,9 @@ class NodeDetail(_Node, frozen=True, kw_only=True):
 
 
 class DrainRemaining(Struct, frozen=True):
-    """A container, unmounted replicated volume, cloud floating IP or operation that remains on a draining node.
+    """Something that remains on a draining node: a container, a volume, a cloud floating IP or an operation.
+
+    A volume is listed only if it is replicated and not mounted.
 
     Attributes:
         id: the container's ID, the volume's name, or the IP address.
@@ -216,8 +218,8 @@ class DrainView(Struct, frozen=True):
     """The progress of a drain: `done` of `total` containers have left the node.
 
     Attributes:
-        copies: messages about the node's replicas of other nodes' volumes, and about its undo data. These do not hold
-            up the drain, but `leave` and the deletion of a cloud machine wait for them.
+        copies: messages about the node's replicas of other nodes' volumes, and about data that it retains for undo.
+            These do not hold up the drain, but `hivemind leave` and the deletion of a cloud machine wait for them.
     """
 
     total: int
@@ -293,7 +295,9 @@ def _resources(node: Node, member: MemberView | None) -> NodeResources:
 
 VIEW_CONTAINERS = RequiredPermission(Access.VIEW, "containers:read")
 Members = Mapping[str, MemberView]
-"""The result of `ClusterView.members`. Call that only once per response, because it copies the member table."""
+"""The gossip members by node ID, as `ClusterView.members` returns them. Call it only once per response, because it
+copies the table.
+"""
 
 
 def node_item(state: State, cluster: ClusterView, members: Members, node: Node) -> NodeItem:

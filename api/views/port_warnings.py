@@ -13,15 +13,16 @@ from runtime.health.port_verdict import describe_closed
 _STARTUP_GRACE_S = 10.0
 """The startup grace period before warning.
 
-A replica whose predecessor had no port counts as serving immediately, before its program has had time to listen.
+If the previous version listened on no port, a new replica counts as serving immediately, before its program has had
+time to listen.
 """
 
 
 def warn_of_closed_port(state: State, app: App, now_s: float) -> list[str]:
     """Return a warning if no replica listens on the port in the service's PORT variable.
 
-    Nodes already report closed ports that domains route to. They wait only briefly for this port, because `web` may be
-    a background worker.
+    Nodes already report closed ports that domains route to. Nodes wait only briefly for the PORT variable's port,
+    because `web` may be a background worker.
     """
     spec = app.spec
     if short(app.name) != "web" or STACK_LABEL not in spec.labels:

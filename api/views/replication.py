@@ -102,8 +102,9 @@ class LastFailoverView(Struct, frozen=True, kw_only=True):
 
     Attributes:
         data_at: the time up to which the replica had the data.
-        lag_s: the seconds of writes that were lost if the former writer's machine died.
-        most_lost_s: the seconds of writes that were lost if that machine was only partitioned, and continued to serve.
+        lag_s: how many seconds of writes were lost, assuming that the former writer's machine crashed.
+        most_lost_s: how many seconds of writes were lost, assuming that the machine was only partitioned and kept
+            serving.
         lossless_databases: the databases that lost no acknowledged commit. The loss estimates apply only to other
             files.
         kept_responses: whether all writes acknowledged by routes with `durable_responses` survived.
@@ -123,12 +124,13 @@ class ReplicationView(Struct, frozen=True, kw_only=True):
     """The replication status of a volume. Volumes that are mounted together share the same status.
 
     Attributes:
-        wanted: the desired number of nodes with the data, including the writer. The highest setting among the volumes
-            applies.
+        wanted: the desired number of nodes with the data, including the writer. Among volumes that are mounted
+            together, the highest setting applies.
         ready: how many of those nodes are `writing` or `ready`.
         writer: the node whose containers use the volume. Null until the volume has a node.
         copied_with: the other volumes that are replicated at the same instant as this one, and that move with it.
-        max_loss: the acceptable data loss in seconds. The lowest setting among the volumes applies.
+        max_loss: the acceptable data loss in seconds. Among volumes that are mounted together, the lowest setting
+            applies.
         fenced: whether the writer's containers stop serving when their node is cut off.
         auto_failover: whether a replica would take over automatically, as far as is currently known.
         manual_because: why no replica would take over automatically.

@@ -31,7 +31,7 @@ class ReplicationProgress(Struct, frozen=True):
 
     Attributes:
         stage: `moving` into the storage pool, `syncing` a replica, `preparing` during the short steps before and after
-            those, `starting` its apps, or `blocked` if waiting will not help.
+            a move or sync, `starting` its apps, or `blocked` if waiting will not help.
     """
 
     stage: Literal["preparing", "moving", "syncing", "starting", "blocked"]
@@ -60,7 +60,8 @@ def make_progress(state: State, volume: Volume, users: Iterable[Task]) -> Replic
     if policy.copies > 1:
         if group is None or len(group.mirrors) < policy.copies - 1:
             return ReplicationProgress("preparing", "choosing a node for its replica")
-        # Check the nodes directly: the stack has a single alert for this, whose subject may be another volume.
+        # Check the nodes directly: the stack has a single alert for missing replicas, whose subject may be another
+        # volume.
         away = [node_id for node_id in group.mirror_ids if is_lost_or_removed(state, node_id)]
         if len(group.mirrors) - len(away) < policy.copies - 1:
             return ReplicationProgress("blocked", f"node {away[0]}, which has its replica, is down")

@@ -54,7 +54,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         status: ``running`` if all apps are running or have completed successfully, and otherwise the status of the
-            first other app. It is ``scaled_down`` if all apps are stopped, ``partly_stopped`` if some are, and
+            first app that is not. It is ``scaled_down`` if all apps are stopped, ``partly_stopped`` if some are, and
             ``degraded`` while responses on its domains fail or are slow. A git stack without apps is ``deploying``,
             ``failed`` or ``empty``, depending on its last run. A stack that has only settings is ``empty``. A stack
             that is adopting a Compose project is ``deploying`` or ``failed`` until it has apps.
@@ -63,8 +63,8 @@ class StackItem(Struct, frozen=True, kw_only=True):
         source: the git repository that the stack is deployed from, or null.
         urls: the URLs of up to ten of its routes, excluding redirects.
         message: why requests to its domains fail. Empty if they do not.
-        protection: the protection against losing a machine that covers all of its data: ``none``, ``backups``,
-            ``copies`` (replication) or ``copies_and_backups``. It is ``stateless`` if the stack has no data on nodes.
+        protection: how all of its data is protected against the loss of a machine: ``none``, ``backups``, ``copies``
+            (replication) or ``copies_and_backups``. It is ``stateless`` if the stack has no data on nodes.
         deployed_at: the start of the last deploy that changed its files, or created or updated an app.
         last_deploy: the newest deploy, or null if none is recorded.
         clone_of: if the stack is an isolated clone, the name of the original stack. Otherwise null.
@@ -97,13 +97,15 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
         jobs: its jobs, such as the services with a schedule.
-        durable_responses: whether the guarantee of durable responses holds now; null if no route has the option.
+        durable_responses: whether HTTP responses currently wait until writes are replicated; null if no route has that
+            option.
         unapplied: the commit, domains and settings that were requested, but are not applied to its services.
-        manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
+        manual_changes: how its services differ from its files and settings; empty until the stack is deployed by
+            Hivemind 0.8.0 or later.
         topology: the dependencies, volumes and nodes of its apps and jobs.
         data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.
-            Only `GET /stacks/{stack_name}` checks, and only stacks without a compose file.
-        cause: the root cause if its last deploy or build has failed; null while another one is in progress.
+            Only `GET /stacks/{stack_name}` performs this check, and only for stacks without a compose file.
+        cause: the root cause if its last deploy or build has failed; null while another deploy or build is in progress.
     """
 
     services: list[AppItem]
@@ -166,7 +168,7 @@ def find_files_secret(state: State, stack: str) -> Secret | None:
 
 
 def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float) -> list[Deployment]:
-    """Return each app's newest deployment, omitting deployments of files older than `stored_at_s`.
+    """Return each app's newest deployment, omitting those that predate the stack's current files (`stored_at_s`).
 
     The cutoff is needed because a deploy that reverts a failed change starts no deployment, but still clears the
     failure.
@@ -211,7 +213,7 @@ def _decide_status(
 
 
 class StackView:
-    """Computes each field of `StackDetail` on first use, so that a list pays only for the fields that it returns.
+    """A lazy view of a stack that computes each `StackDetail` field on first use, to keep listings cheap.
 
     `shows_variables` and `shows_logs` say whether the client may see the names of the stack's variables, and its logs.
     """

@@ -24,7 +24,7 @@ _Status = Literal["unprotected", "waiting", "queued", "running", "succeeded", "f
 _WEAKEST_FIRST: tuple[Consistency, ...] = ("dump", "live", "frozen", "snapshot", "stopped")
 """Backup consistency methods, from the weakest guarantee to the strongest.
 
-`dump` is the weakest, because files that are copied live after a dump get only that method's guarantee.
+`dump` is the weakest, because it covers only the database, and the volume's other files are copied while in use.
 """
 
 

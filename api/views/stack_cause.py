@@ -94,7 +94,8 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
     """The root cause of a failed deploy or build, which is its first failure.
 
     Attributes:
-        entry: the ID of its history entry. `deploy` is null for a build that has submitted no deploy.
+        entry: the ID of its history entry. `deploy` is the deploy's number, or null for a build that has submitted no
+            deploy.
         service: null if no service is at fault.
         message: one sentence. `details` has further facts, such as a failed rollback.
         logs: the last lines of the container or build; null without the permission `logs:read`.
@@ -102,7 +103,7 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
         also_failed: the services with a failure of their own.
         site: whether the domains and published ports are served now; `none` if the stack has none. It is null if a
             later deploy has followed, or if a service is down after the rollback.
-        outcome: the effect on the stack and its site, in words.
+        outcome: a human-readable description of the effect on the stack and its site.
         alerts: the IDs of the raised alerts that this failure has caused.
     """
 

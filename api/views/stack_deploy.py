@@ -50,8 +50,8 @@ class StackDeploySource(Struct, frozen=True, kw_only=True):
     Attributes:
         run_id: the run of the stack's pipeline that submitted the deploy.
         rollback_to: for a rollback, the number of the deploy that it restores. Null if it undoes the previous deploy.
-        settings: the settings that the deploy changes, such as ``variable DEBUG``. Such a deploy reuses the running
-            code.
+        settings: the settings that the deploy changes, such as ``variable DEBUG``. A deploy that changes settings
+            reuses the running code.
     """
 
     kind: SourceKind

@@ -136,7 +136,7 @@ def _describe_commit(state: State, pipeline: Pipeline) -> Iterator[StackUnapplie
 
 
 def _find_secrets_read_at_s(state: State, pipeline: Pipeline) -> float:
-    """Return when the running version read the secrets that its variables name, or infinity if nothing runs.
+    """Return when the running version last read the secrets that its variables refer to, or infinity if nothing runs.
 
     A settings-only deploy rereads them only if the stack's source still refers to them. A rollback uses the values of
     its target deploy.

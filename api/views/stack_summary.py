@@ -41,10 +41,12 @@ class StackSummary(Struct, frozen=True, kw_only=True):
     Attributes:
         status: the first that applies of: `restoring`, `deploying`, `rolling_back` or `building`; the stack's own
             `status` unless that is `running`; `deploy_failed` or `restore_failed`, while the previous version runs;
-            `unreadable` for its repository; `rolled_back` to an earlier commit; `drifted` from its commit; `unapplied`
-            if it lacks another commit, a domain or a setting; `running`.
+            `unreadable` if its git repository cannot be read; `rolled_back` if it was rolled back to an earlier commit;
+            `drifted` if it was changed manually; `unapplied` if a newer commit, a domain or a setting is not deployed
+            yet; `running`.
         tone: the style in which to display the status.
-        message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
+        message: one sentence. Whatever the status, it mentions changes that are not deployed yet, unless an operation
+            is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
         headline: a short sentence for a header, without the reason of a failure and without commands.
         reason: the root cause of a failed deploy or build, or the problem with the repository; otherwise empty.

@@ -36,7 +36,8 @@ class RecoveryView(Struct, frozen=True, kw_only=True):
     """The backup from which a volume could be recovered with the least data loss if its node were lost.
 
     Attributes:
-        kind: `archive` for a database's WAL archive, `files`, `dump`, or `point` for a recovery point.
+        kind: `archive` (a database's WAL archive), `files` (a file backup), `dump` (a database dump), or `point` (a
+            recovery point of the whole stack).
         schedule: the name of the backup schedule. Empty for the cluster's backup repository.
         data_at: the time of the backup's data. Null for a WAL archive that is up to date.
         message: a human-readable summary, including what would be lost.
@@ -196,7 +197,7 @@ def volume_item(
 
 
 class UnreplicatedCounts(Struct, frozen=True):
-    """The numbers of files whose last change had not reached the replica that was promoted in a failover.
+    """Counts of the file changes that a failover lost because they had not been replicated yet.
 
     Attributes:
         missing: files that exist only in the retained copy.

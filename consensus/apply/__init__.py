@@ -25,7 +25,7 @@ config_file.py     config files; secret.py: secrets; versions.py: their versions
 data_pins.py       pins the versions of secrets and configs that a revision uses
 deploy_point.py    snapshots of a whole stack before a deploy
 deployment.py      deployments; rollout.py: their effects on the app; hook.py: their hooks
-domain.py          health observations of domains, and their pages
+domain.py          health reports of routed domains, and their custom pages
 unserved_domains.py  the alert about a stack's saved domains that nothing serves
 encryption.py      encryption of the overlay network
 global_app.py      apps with a replica on each node
@@ -40,9 +40,9 @@ namespace.py       isolation between the objects of different namespaces
 naming.py          resolves the names in a command to row keys
 network_policy.py  network policies
 node.py            nodes; subnets.py: their subnets in the overlay network
-operation.py       long operations that have no other row, and starting queued operations
+operation.py       registers long-running operations, and starts those that wait
 legacy_conflicts.py  the conflict checks of older feature levels, before the operation conflict table
-origin.py          the preconditions, idempotency key and audit note of a user's command
+origin.py          checks a user command's preconditions and idempotency key, and audits it
 ownership.py       assigns owners to objects on creation and when a user leaves
 destinations.py    records who changed where an owned object sends data
 pipeline.py        pipelines; pipeline_run.py: their runs

@@ -89,7 +89,7 @@ def forget_node(draft: Draft, node_id: str) -> None:
 def suspend_all(draft: Draft) -> None:
     """Suspend all floating addresses after the cluster is restored from a backup.
 
-    This keeps it from taking the addresses of the original cluster, which may still be running.
+    This keeps the restored cluster from taking the addresses of the original cluster, which may still be running.
     """
     for _, row in sorted(draft.state.addresses.items()):
         draft.put(replace(row, suspended=True))

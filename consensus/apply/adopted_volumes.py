@@ -28,7 +28,7 @@ from consensus.store.state import State
 
 
 def name_copies(draft: Draft, row: StackDeploy, adoption: Adoption) -> Adoption:
-    """Choose the engine volume name for each copy, including whether it belongs in the storage pool.
+    """Choose the Docker volume name for each copy of the project's data, and whether it goes in the storage pool.
 
     This is decided as if the apps already existed, because moving the data later would restart them.
     """
@@ -89,7 +89,7 @@ def discard_copies(draft: Draft, stack: str, adoption: Adoption) -> None:
 
 
 def assign_anonymous(draft: Draft, stack: str, adoption: Adoption) -> None:
-    """Assign the copied anonymous volumes to the new apps' replica slots, before a replica claims an empty one."""
+    """Assign the copied anonymous volumes to the new apps' replicas, before those replicas create empty volumes."""
     for each in adoption.volumes:
         app = None if each.owner is None else find_row(draft.state, "apps", stack, each.owner.app)
         if each.owner is None or app is None:

@@ -1,7 +1,8 @@
 """Applies the commands by which nodes claim and adopt the anonymous volumes of replicas.
 
-A node *claims* volumes for a new container, reusing those of its replica slot. It *adopts* the engine volumes of an
-existing container by copying them into managed volumes. Nothing here deletes a volume.
+A node *claims* volumes for a new container, reusing the volumes of the previous replica in the same slot (position in
+the app). It *adopts* the engine volumes of an existing container by copying them into managed volumes. Nothing here
+deletes a volume.
 """
 
 from __future__ import annotations
@@ -90,9 +91,9 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
 def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
     """Register the engine volumes of an existing container, to be copied into managed anonymous volumes.
 
-    Each source gets a new volume, so that a copy never overwrites data. The new volume becomes the slot's, unless the
-    slot already has one and the task is being removed or is on standby. A successor that has just started with an empty
-    volume is replaced.
+    Each source gets a new volume, so that a copy never overwrites data. The new volume is assigned to the task's
+    replica slot, unless the slot already has a volume and the task is being removed or is on standby. If a replacement
+    replica has just started with an empty volume, that replica is replaced again.
     """
     task = _find_task_on_node(draft, command.node_id, command.task_id)
     if isinstance(task, Refusal):

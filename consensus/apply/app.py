@@ -42,7 +42,7 @@ from consensus.queries.stacks.stack_state import returns_to_stop
 from consensus.store.anonymous_volumes import list_slots_with_data
 
 MAX_TASKS_PER_COMMAND = 500
-"""Maximum number of replicas that one command creates or removes, to block the event loop for under 20 ms.
+"""Maximum number of replicas that one command creates or removes, so that it blocks the event loop under 20 ms.
 
 The leader handles the rest later (`hivemind.orchestrator.apps.replicas`).
 """
@@ -146,7 +146,7 @@ def _check_preemption_permission(draft: Draft, spec: WorkloadSpec, wanted: Prior
 def port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     """Return a refusal if the spec's host ports collide with ports that are already published.
 
-    This covers both the ports that it publishes and those that its replicas bind through host networking.
+    This covers both the ports that the spec publishes and the ports that its replicas bind through host networking.
     """
     contested = draft.state.find_contested_ports(((port.port, port.protocol) for port in spec.bound_ports), but="")
     for bound in sorted(HostPort(*key) for key in contested):
@@ -191,7 +191,7 @@ def not_scalable(app: App) -> Refusal | None:
 
 
 def check_replica_bounds(app: App, replicas: int) -> Refusal | None:
-    """Return a refusal if the replica count is outside the `autoscale` bounds, or the app allows one replica.
+    """Return a refusal if the replica count is outside the `autoscale` bounds, or above a limit of one.
 
     A database, and an app that writes to an unshared volume, allow only one replica.
     """

@@ -91,7 +91,7 @@ def _forget_results(draft: Draft) -> None:
 
 
 def forget_cluster(draft: Draft) -> None:
-    """After a cluster restore, drop the original cluster's running and requested backups, and its checks."""
+    """After a restore of the cluster, drop the original cluster's running and requested backups, and check results."""
     for _, row in sorted(draft.state.stack_backups.items()):
         draft.put(replace(row, running=None, is_requested=False, last_check=None))
         _update_check_alerts(draft, row.stack)

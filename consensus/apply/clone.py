@@ -27,9 +27,9 @@ _OCCUPYING_TABLES = frozenset({"apps", "jobs", "volumes", "tasks"})
 _MAX_STEM_LENGTH = 45
 _MAX_SKIPS = 14
 _PASS_VALIDITY_S = 90 * 86400.0
-"""How long after a passed restore test a failure to start raises an alert.
+"""For how long after a passed restore test an alert is raised if the stack fails to start in a later test.
 
-Clones are isolated, so a stack that now needs the internet never passes again. Its alert must not last forever.
+Clones are isolated, so a stack that has come to need the internet never passes again. Its alert must not last forever.
 """
 
 
@@ -46,7 +46,7 @@ def create(draft: Draft, command: CreateClone) -> AnyOutcome:
 
 
 def track(draft: Draft) -> None:
-    """After an entry is applied, delete the clones that it emptied or whose restore ended with no objects."""
+    """Delete the clones that a log entry has left empty, by deleting their objects or ending their restore."""
     if not draft.state.clones:
         return
     deleted = (

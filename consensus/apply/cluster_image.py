@@ -28,7 +28,7 @@ from consensus.store.tables import list_keys
 def push(draft: Draft, command: PushImage) -> AnyOutcome:
     """Record a pushed image version under its tag.
 
-    An image that is pushed by digest gets no tag, and counts as already replaced.
+    An image that is pushed by digest gets no tag, and is marked as superseded, like a version whose tag has moved on.
     """
     if digest_in(command.image):
         return _push_untagged(draft, command)
@@ -124,7 +124,10 @@ def _may_start_containers(state: State, deployment: Deployment) -> bool:
 
 
 def _images_of_deployment(deployment: Deployment) -> Iterator[str]:
-    """Yield a deployment's images, including its hooks'. Before it is executed, no revision refers to them."""
+    """Yield a deployment's images, including the images of its hooks.
+
+    Until the deployment is executed, no app revision refers to these images.
+    """
     yield pinned(deployment.image, deployment.image_digest)
     yield from named_images(deployment.strategy)
     if deployment.change.spec is not None:

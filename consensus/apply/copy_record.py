@@ -1,11 +1,12 @@
 """Tracks the physical copies of each volume's data on the nodes, and raises alerts about them.
 
 A *live* copy is the volume's current data on a node. A *kept* copy is former data that is retained, for example for an
-undo. A *discarded* copy is one that its node may delete. A copy's *line* identifies the lineage of its data.
+undo. A *discarded* copy may be deleted by its node. A copy's *line* is the id of its data's history, which changes when
+the data is replaced.
 
 Nodes delete only discarded copies. A copy is discarded only when a user deletes the volume or the kept copy, after a
-move, or when a retention limit expires: for automatic snapshots, undo copies, and copies that a failover has fully
-replicated. `discard_staged` removes only the downloads of unfinished restores.
+move, or when a retention limit expires: for automatic snapshots, undo copies, and a former writer's copies whose data
+was fully replicated before a failover. `discard_staged` removes only the downloads of unfinished restores.
 """
 
 from __future__ import annotations
@@ -98,7 +99,9 @@ def make_live(
 
 
 def expect_legacy(draft: Draft, volume: str, node_id: str) -> None:
-    """Record as missing the data that the volume may have had on the node before feature level 4."""
+    """Record that the volume's data from before feature level 4, when copies were not tracked, is missing on the
+    node.
+    """
     _put_live(draft, volume, node_id, legacy_name(_cluster_id(draft), node_id, volume), "", "missing")
 
 
@@ -299,7 +302,7 @@ def keep_for_undo(draft: Draft, command: KeepForUndo) -> AnyOutcome:
 
 
 def hold(draft: Draft, copy: KeptCopy) -> None:
-    """Prevent a kept copy from expiring. Its node's next report raises an alert about it."""
+    """Prevent a kept copy from expiring. The next report from its node raises an alert about the copy."""
     if copy.undo is not None:
         draft.put(replace(copy, undo=replace(copy.undo, expires=False), found=False))
 

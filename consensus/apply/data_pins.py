@@ -51,7 +51,10 @@ def newest_versions(state: State, spec: WorkloadSpec, *, by_user: bool = True) -
 
 
 def pinned(spec: W, versions: Mapping[str, int], *, renew: bool = False, by_user: bool = True) -> W:
-    """Return `spec` pinned to the result of `newest_versions`. Existing pins stay unless `renew` is true."""
+    """Return `spec` with its secrets and config files pinned to `versions`.
+
+    `versions` comes from `newest_versions`. Existing pins stay unless `renew` is true.
+    """
 
     def pin(table: str, mount: DataMount) -> DataMount:
         version = versions.get(f"{table}/{mount.name}", 0)

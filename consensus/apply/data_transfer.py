@@ -36,7 +36,7 @@ _ADVANCING_STATUSES = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
 def track(draft: Draft) -> None:
-    """After an entry is applied, start transfers for the deployments that it started, and update the others.
+    """Start data transfers for the deployments that a log entry started, and update the existing transfers.
 
     This runs once per entry, because a deploy stores its source after starting its deployments. No single command can
     tell which volumes were added.
@@ -163,7 +163,7 @@ def _list_successors(draft: Draft, row: DataTransfer) -> list[Task]:
 def _is_awaited(draft: Draft, row: DataTransfer) -> bool:
     """Return whether a new container has its image and waits only for the transferred files.
 
-    The container may also be a hook's or a migration's.
+    The container may also belong to a hook or a migration.
     """
     users = (task for each in row.paths for task in draft.state.list_volume_users(each.volume))
     return any(task.wanted and task.waits_for == AwaitsWriter(row.task_id) for task in users)

@@ -42,7 +42,8 @@ from consensus.queries.volumes.volume_groups import count_pool_hosts, make_datab
 def protect_volumes(draft: Draft, spec: AppSpec) -> None:
     """Give a database's volumes a default policy, if they have none.
 
-    The policy puts them in the storage pool, and adds a mirror if that could take over automatically.
+    The policy puts the volumes in the storage pool, and adds a mirror (a copy on another node) if automatic failover to
+    it is possible.
     """
     state = draft.state
     hosts = count_pool_hosts(state, spec.namespace)
@@ -84,7 +85,10 @@ def forget(draft: Draft, command: ForgetDatabase) -> AnyOutcome:
 
 
 def record_image(draft: Draft, app: App) -> None:
-    """Before an added database's server is deleted, label its volume with the image that the data needs."""
+    """Label a database's volume with the server image that its data needs, before the server is deleted.
+
+    This applies only to a database that was added to a stack.
+    """
     state, key = draft.state, find_added_volume(app.spec)
     if state.feature_level < RECORDED_DATA_IMAGES or key is None or (volume := state.volumes.get(key)) is None:
         return

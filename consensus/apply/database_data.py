@@ -68,7 +68,9 @@ def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
 
 
 def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
-    """Undo the last replacement of a volume's data. A database also gets back the image that it had then."""
+    """Undo the last replacement of a volume's data. A database also gets back the image that it had before the
+    replacement.
+    """
     if refusal := volume_data.refuse_switch(draft, Step.UNDO, command.name):
         return refusal
     databases = list_volume_databases(draft.state, command.name)

@@ -35,7 +35,7 @@ def needs_point(state: State, row: StackDeploy) -> bool:
 
 
 def make_point(before: ReplacedObjects, after: ReplacedObjects) -> DeployPoint:
-    """Build the recovery point of a deploy, holding the old version of each object that the deploy changes."""
+    """Build the recovery point of a deploy, which holds the old version of each object that the deploy changes."""
 
     def differ(old: Mapping[str, T], new: Mapping[str, T]) -> dict[str, T | None]:
         return {name: old.get(name) for name in sorted({*old, *new}) if old.get(name) != new.get(name)}
@@ -105,7 +105,7 @@ def close(draft: Draft, row: StackDeploy) -> StackDeploy:
 
 
 def _list_volumes(state: State, stack: str) -> list[Volume]:
-    """Return the volumes with data that the stack writes to, now or after its rollouts."""
+    """Return the volumes with data that the stack writes to, now or after its pending rollouts."""
     volumes: list[Volume] = []
     for app in list_labelled(state, "apps", stack, STACK_LABEL, stack):
         volumes += update_snapshot.list_written_volumes(state, app.name, [app.spec, find_target_spec(state, app)])

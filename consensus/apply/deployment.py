@@ -101,7 +101,7 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
 
 
 def _fail_at_once(draft: Draft, app: App, deployment: Deployment, reason: str) -> None:
-    """Store an automatic deployment that cannot start as failed, and record its trigger to prevent a repeat."""
+    """Mark an automatic deployment that cannot start as failed, and record its trigger so that it is not repeated."""
     draft.put_app(replace(app, failed_rollout=deployment.id, data_versions=newest_versions(draft.state, app.spec)))
     failed = rollout.put_deployment(
         draft, deployment, status=DeploymentStatus.FAILED, completed_at_s=draft.time_s, message=reason
@@ -289,7 +289,7 @@ def promote(draft: Draft, command: PromoteDeployment) -> AnyOutcome:
 
 
 def _list_skipped_hooks(deployment: Deployment) -> tuple[str, ...]:
-    """Return the hooks to skip when a paused deployment is promoted, including the one that may have paused it."""
+    """Return the hooks to skip when a paused deployment is promoted, including a failed hook that caused the pause."""
     hook = deployment.next_hook
     known = deployment.skipped_hooks
     return known if deployment.run_of_hook(hook) is None or hook in known else (*known, hook)
@@ -334,7 +334,10 @@ def rollback(draft: Draft, command: RollbackDeployment, *, reason: str = "rolled
 
 
 def _refuse_rollback(draft: Draft, deployment: Deployment) -> Refusal | None:
-    """Return a refusal if another app has taken the old routes or ports, which an in-place change frees at once."""
+    """Return a refusal if a rollback needs old routes or ports that another app has taken since.
+
+    An in-place change, which keeps the replicas, frees the old routes and ports immediately.
+    """
     old = draft.state.specs[deployment.app, deployment.old_revision]
     moves = deployment.in_place and draft.state.feature_level >= WHOLE_DEPLOYS
     return route_conflict(draft, old) or (port_conflict(draft, old) if moves else None)
@@ -453,7 +456,7 @@ def _fail(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOut
 
 
 def _end_one_shot(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
-    """Fail a one-shot app's deployment without rolling back.
+    """Fail the deployment of a one-shot app (one that runs to completion), without rolling back.
 
     The app keeps its replica and log, and its next start runs the new version again.
     """
@@ -466,7 +469,8 @@ def _end_one_shot(draft: Draft, app: App, deployment: Deployment, reason: str) -
 def abort(draft: Draft, deployment_id: str, reason: str) -> AnyOutcome:
     """Roll a deployment back.
 
-    If it is a migration on a lost node, only fail it, because a rollback would run the old version again.
+    If the deployment runs a migration on a lost node, only mark it as failed, because a rollback would run the old
+    version again.
     """
     deployment = draft.state.deployments.get(deployment_id)
     app = None if deployment is None or not deployment.status.active else draft.state.apps.get(deployment.app)

@@ -1,4 +1,4 @@
-"""Records which user last changed where an owned object sends data, or which images it follows.
+"""Records which user last changed where an owned object sends data, or which images it auto-deploys.
 
 Owned objects, such as pipelines, backup schedules and alert receivers, act automatically with their owner's
 permissions. A user who changes such a destination becomes responsible for it, in addition to the owner.
@@ -47,7 +47,10 @@ def _list_candidates(draft: Draft) -> Iterator[tuple[DelegateKind, str]]:
 
 
 def _track_images(draft: Draft, deployment: Deployment, user_id: str) -> None:
-    """Record who chose a deployment's images now, because the app gets its new spec later, without a user."""
+    """Record which user chose a new deployment's images.
+
+    This must happen now, because the app gets its new spec later, in a command that no user issued.
+    """
     state, app = draft.state, draft.before.apps.get(deployment.app)
     if app is None or app.name not in state.apps:
         return

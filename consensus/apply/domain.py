@@ -12,7 +12,7 @@ from consensus.outcomes import AnyOutcome, Done, not_found
 
 
 def report(draft: Draft, command: ReportDomains) -> AnyOutcome:
-    """Merge a node's domain health reports, dropping those of removed nodes for the same domains."""
+    """Merge a node's domain health reports into the state, and drop the reports of removed nodes for those domains."""
     if command.node_id not in draft.state.nodes:
         return not_found("node", command.node_id)
 

@@ -281,7 +281,9 @@ class Draft:
             self.delete(ImageCheck, app.name)
 
     def _record_stop(self, app: App, previous_replicas: int) -> None:
-        """Remember the previous replica count while an app has no replicas, whatever removed them."""
+        """Store an app's previous replica count when it is scaled to zero, and delete that record when it is scaled
+        up.
+        """
         if not app.spec.replicas and self.state.feature_level >= ENDING_APPS:
             deployment = self.state.find_deployment(app)
             by_spec = deployment is not None and not deployment.replicas and not returns_to_stop(self.state, app)
@@ -323,7 +325,7 @@ class Draft:
         return {"apps_by_domain": by_domain}
 
     def _index_awaited(self, key: tuple[str, int], before: AppSpec | None, after: AppSpec | None) -> None:
-        """Update the index of awaited apps for a change of the spec at `key` from `before` to `after`."""
+        """Update the index of apps whose completion a spec waits for, after the spec at `key` has changed."""
         old, new = list_awaited_completions(before), list_awaited_completions(after)
         if old == new:
             return

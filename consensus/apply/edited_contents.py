@@ -43,7 +43,7 @@ def map_edited_contents(state: State, stack: str) -> dict[str, list[str]]:
 
 
 def renumber_contents(state: State, stack: str, saved: StackContents) -> Rendering | None:
-    """Return the saved rendering, with its secret and config versions renumbered to match the finished restore."""
+    """Return a backup's rendered specs, with secret and config versions renumbered to match the restored objects."""
     if (rendering := saved.rendering) is None:
         return None
     source = rendering.source

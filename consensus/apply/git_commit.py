@@ -1,6 +1,7 @@
 """Keeps a Git-deployed stack's reported commit and pipeline alert in sync with its current deploy.
 
-The commit is stored with fingerprints of the stack's objects. Later differences from them show as drift.
+The commit is stored with fingerprints (hashes) of the stack's objects. An object that later differs from its
+fingerprint is reported as drift.
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ def follow(draft: Draft, stack: str, current: CurrentDeploy) -> None:
 def _keep_drift(
     state: State, stack: str, rendering: Rendering, before: DeployedCommit | None, present: Fingerprints
 ) -> Fingerprints:
-    """Return the expected fingerprints after a settings change: the current ones, minus manual changes."""
+    """Return the fingerprints to expect after a settings change, such that manual changes still show as drift."""
     old, since_s = (present, 0.0) if before is None else (before.objects, before.at_s)
     changed: dict[str, set[str]] = {}
     for row in list_deploys(state, stack):

@@ -16,7 +16,7 @@ from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 
 
 def place(draft: Draft, command: PlaceGlobalApp) -> AnyOutcome:
-    """Create replicas on new nodes, and remove those on nodes that are no longer in the command."""
+    """Create a global app's replicas on newly chosen nodes, and remove its replicas from nodes no longer chosen."""
     app = draft.state.apps.get(command.name)
     if app is None:
         return not_found("app", command.name)

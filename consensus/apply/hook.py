@@ -20,7 +20,7 @@ from consensus.model.namespace import split
 from consensus.model.run import JobRunStatus
 
 _FORMER_TIMEOUT_S = 600.0
-"""Version 0.5's default hook timeout, kept so that its nodes apply an entry with the same result."""
+"""Version 0.5's default hook timeout, kept so that nodes of all versions apply an entry with the same result."""
 _REPLICA_ONLY_FIELDS = (
     "health_check",
     "startup_check",

@@ -89,7 +89,11 @@ def _begin(draft: Draft, job: Job, reason: str, scheduled_at_s: float | None = N
 
 
 def _revision_of_run(draft: Draft, job: Job) -> int:
-    """Return the spec revision for a new run: the job's, or a new one pinned to the newest secrets and configs."""
+    """Return the spec revision for a new run.
+
+    This is a new revision pinned to the newest secrets and config files if the job uses any, and otherwise the job's
+    own.
+    """
     spec = draft.state.specs[job.name, job.revision]
     versions = newest_versions(draft.state, spec)
     return draft.put_spec(pinned(spec, versions)) if versions else job.revision

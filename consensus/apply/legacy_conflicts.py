@@ -1,7 +1,7 @@
 """The conflict checks between operations as released in version 0.6.0. Do not change them.
 
-They apply only below the `OPERATIONS` feature level, from which `queries.operations` replaces them. Replaying old log
-entries, and clusters with old nodes, need the same results and the same messages.
+The checks apply only while the cluster's feature level is below `OPERATIONS`. From that level on, `queries.operations`
+replaces them. Replaying old log entries, and clusters with old nodes, need the same results and the same messages.
 """
 
 from __future__ import annotations

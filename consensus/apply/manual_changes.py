@@ -27,7 +27,7 @@ DELETED = "deleted"
 
 
 def follow_newest(spec: W) -> W:
-    """Return `spec` without the versions of secrets and config files that the cluster or a rollback has chosen."""
+    """Return `spec` without the secret and config file versions that were pinned automatically or by a rollback."""
 
     def release(_: str, mount: DataMount) -> DataMount:
         return replace(mount, pinned=0, skipped=0, version=mount.version if mount.is_fixed else None)

@@ -4,8 +4,8 @@ This happens when the command is applied, against the state at that moment, so t
 same key.
 
 In a spec, a bare name means a row of the spec's own namespace. Volumes, secrets, config files and the app's services
-must be in that namespace. Apps in `depends_on`, and apps and services in `service_affinity`, may be in another one:
-``shop/web``.
+must be in that namespace. Apps in `depends_on`, and apps and services in `service_affinity`, may be in another
+namespace, as in ``shop/web``.
 """
 
 from __future__ import annotations

@@ -64,7 +64,9 @@ def _check_feature_level(draft: Draft, node_id: str, facts: NodeFacts) -> AnyOut
 
 
 def _refuse_floating(draft: Draft, facts: NodeFacts) -> AnyOutcome | None:
-    """Refuse a node that advertises a floating address, as calls to it would reach whichever node holds that."""
+    """Refuse a node that advertises a floating address, because its traffic would reach the address's current
+    holder.
+    """
     if facts.address not in draft.state.addresses:
         return None
     return conflict(f"{facts.address} is a floating address; set --advertise to the machine's own address")

@@ -1,6 +1,6 @@
 """Applies one log entry, with the checks and bookkeeping that a user's request (its *origin*) needs.
 
-These are idempotency keys, preconditions (If-Match), permissions, quotas and audit notes.
+This covers idempotency keys, preconditions (If-Match), permissions, quotas and the audit log.
 
 Idempotency keys are kept for `ONCE_TTL_S`, up to `draft.MAX_IDEMPOTENCY_KEYS` of them. A refused command has changed
 nothing, so its key can be used again.
@@ -144,7 +144,7 @@ def _find_stored_outcome(draft: Draft, origin: Origin) -> AnyOutcome | None:
 
 
 def _check_not_revoked(state: State, origin: Origin) -> Refusal | None:
-    """Return a refusal if the request's credentials were revoked after it was authorised, maybe long ago."""
+    """Return a refusal if the request's credentials have been revoked since the request was authorised."""
     if state.has_revoked(origin.user_id, key_id=origin.key_id, credentials_version=origin.credentials_version):
         return Refusal(code=RefusalCode.DENIED, message="the credentials of this request were revoked meanwhile")
     if origin.run_id and not state.is_attempt_running(origin.run_id, origin.run_attempt):

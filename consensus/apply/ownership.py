@@ -111,8 +111,8 @@ def settle_power(draft: Draft, pipeline: Pipeline) -> None:
 def plan_user_deletion(state: State, user_id: str, *, heir: str, deleter: str) -> Iterator[tuple[Delegate, Ownership]]:
     """Yield each object that acts for a user, with the ownership that it gets when that user is deleted.
 
-    `heir` inherits all of them. Without an heir, `deleter` inherits those that stay within the cluster and have no
-    power over nodes. Both are user ids, or "".
+    The user `heir` inherits all of these objects. Without an heir, the user `deleter` inherits the objects that send no
+    data out of the cluster and have no privileged access to nodes. Both arguments are user ids, or "".
     """
     for delegate in list_delegates(state):
         row = owners.find_ownership(state, delegate)

@@ -100,7 +100,10 @@ def _keep_owner(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
         return replace(edited, author_rights=rights)
 
     def renew(person: Person | None) -> Person | None:
-        """Replace a dead API key's identity with the editor, if it is the same user, as after a CI key rotation."""
+        """Return the editor in place of `person` if both are the same user and `person`'s API key is no longer valid.
+
+        This happens after a CI key rotation, for example.
+        """
         is_same = person is not None and editor is not None and person.user_id == editor.user_id
         return editor if person and is_same and owners.explain_dead_key(state, person, draft.time_s) else person
 
@@ -184,7 +187,7 @@ def report_ignored_file(draft: Draft, command: ReportIgnoredFile) -> AnyOutcome:
 
 
 def _update_previews(draft: Draft, parent: Pipeline) -> None:
-    """Propagate new settings to the pull request previews. The leader ends those that are no longer allowed."""
+    """Propagate new settings to the pull request previews. The leader ends previews that are no longer allowed."""
     if parent.spec.stack_config is None or (settings := parent.spec.stack_config.previews) is None:
         return
     for preview in previews.list_previews(draft.state, parent.namespace):
@@ -325,7 +328,7 @@ def trigger(draft: Draft, command: TriggerPipeline) -> AnyOutcome:
 def roll_back(draft: Draft, command: RollBackPipeline) -> AnyOutcome:
     """Start a run that redeploys an earlier commit.
 
-    `newest` is left unchanged, so that polling does not mistake the branch's head for a new push.
+    The pipeline's `newest` commit is left unchanged, so that polling does not mistake the branch's head for a new push.
     """
     pipeline = draft.state.pipelines.get(command.name)
     if pipeline is None:

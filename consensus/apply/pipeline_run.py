@@ -217,7 +217,7 @@ def _is_history_entry(state: State, run: PipelineRun) -> bool:
 def resume_after_recovery(draft: Draft, row: Restore) -> None:
     """After disaster recovery, redeploy the last deployed commit if the recovery point had an older one.
 
-    Nobody chose to go back to that older code. If the run cannot start, the stack's status says how to catch up.
+    No user chose to go back to that older code. If the run cannot start, the stack's status explains how to redeploy.
     """
     pipeline = find_stack_pipeline(draft.state, row.stack)
     if pipeline is not None and (deployed := find_lost_commit(draft.state, pipeline, row.source.at_s)) is not None:

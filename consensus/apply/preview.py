@@ -95,7 +95,7 @@ def record(draft: Draft, command: commands.RecordPullRequest) -> AnyOutcome:
 
 
 def _is_stale(known: Preview, request: PullRequest) -> bool:
-    """Return whether a pull request event is no newer than the recorded one. Within a second, closing wins."""
+    """Return whether a pull request event is no newer than the recorded one. At equal times, a close event wins."""
     before = known.request
     if request.changed_at_s != before.changed_at_s:
         return request.changed_at_s < before.changed_at_s
@@ -195,7 +195,7 @@ def _end(draft: Draft, row: Preview, reason: str) -> None:
 
 
 def _empty(draft: Draft, row: Preview) -> str:
-    """Delete a preview's objects. Return why one could not be deleted, or "" if all were."""
+    """Delete a preview's objects. Return why an object could not be deleted, or "" if all were."""
     if draft.state.find_preview_tenant(row) is None:
         # An admin has taken the namespace over. Only the pipeline, which cannot run on its own, is deleted.
         child = find_stack_pipeline(draft.state, row.id)

@@ -149,7 +149,9 @@ def _find(draft: Draft, position: RebootPosition) -> RebootRun | Refusal:
 
 
 def _drain(draft: Draft, step: RebootStep) -> RebootStep:
-    """Drain the step's node, and record the replica and copy counts that must be reached again after the reboot."""
+    """Drain the step's node, and record the numbers of app replicas and volume copies that must be reached again after
+    the reboot.
+    """
     state, before = draft.state, draft.state.nodes[step.node_id]
     apps = sorted({task.app for task in state.list_unfinished_tasks(before.id) if task.app in state.apps})
     groups = (each for _, each in sorted(state.volume_groups.items()) if before.id in (each.writer, *each.mirror_ids))

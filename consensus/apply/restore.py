@@ -126,7 +126,7 @@ def update(draft: Draft, row: Restore, **changes: Any) -> Restore:
 def _update_alert(draft: Draft, row: Restore) -> None:
     """Raise or resolve the alert about a restore that ended with its data incomplete.
 
-    No other alert reports that the stack stays stopped, because its services count as suspended.
+    The stack stays stopped, and no other alert reports that, because its services count as suspended on purpose.
     """
     first = min(row.volumes, key=lambda each: each.is_fetched and not each.awaits_load, default=None)
     if first is None or (volume := restores.find_volume(draft.state, row.stack, first.name)) is None:
@@ -196,7 +196,10 @@ def _stop(draft: Draft, row: Restore) -> None:
 
 
 def _warn_of_interruptions(state: State, row: Restore) -> Iterator[str]:
-    """Yield a warning for each migration that the restore interrupts. Recovering lost data does not wait for them."""
+    """Yield a warning for each running migration that the restore interrupts.
+
+    A restore recovers lost data, so it does not wait for migrations.
+    """
     for claim in list_claims(state, row.stack, [Activity.MIGRATION]):
         if any(short(key) not in row.spared for key in claim.scope.apps):
             yield f"{claim.title} was interrupted, so the data from before this restore may be partly migrated"
@@ -218,9 +221,9 @@ def start_services(draft: Draft, row: Restore) -> None:
 
 
 def _fail(draft: Draft, row: Restore, message: str) -> None:
-    """Fail a restore. If it failed while loading, undo it automatically.
+    """Fail a restore, and undo it automatically if it failed while loading database dumps or host paths.
 
-    That loses no writes, because only the databases have run.
+    The undo loses no writes, because only the databases have run.
     """
     is_loading = row.status is RestoreStatus.LOADING
     row = _end(draft, row, RestoreStatus.FAILED, message)

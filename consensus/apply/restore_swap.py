@@ -231,7 +231,10 @@ def _restore_slots(draft: Draft, app: App, wanted: StackContents) -> None:
 
 
 def _move_global_slots(draft: Draft, app: str) -> None:
-    """Re-key a global app's slots, which are named after nodes, if their data was restored to another node."""
+    """Reassign a global app's anonymous volumes to the nodes that their data was restored to.
+
+    A global app's replica slots are keyed by node name.
+    """
     if (row := draft.state.app_volumes.get(app)) is None:
         return
     slots = dict(row.slots)

@@ -26,7 +26,7 @@ def record_rollback(draft: Draft, abandoned: Iterable[AppSpec], restored: AppSpe
 def record_update(draft: Draft, app: App, target: AppSpec) -> None:
     """Record the abandoned digests if a starting deployment returns to an earlier digest.
 
-    That is how `app rollback` and a stack's rollback work.
+    `app rollback` and a stack's rollback are deployments of this kind.
     """
     running, known = digests_by_image(app.spec), list_rolled_back(draft.state, app.name)
     abandoned = []

@@ -1,6 +1,6 @@
 """Implements a deployment's effects on its app: the specs, the history, and which replicas get traffic.
 
-The command handlers for deployments are in `deployment`. They and the handlers for apps use this module.
+The command handlers for deployments are in `deployment`. Both those handlers and the handlers for apps use this module.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ _IN_PLACE_FIELDS = (
 )
 """The fields of a spec that can change without replacing replicas."""
 _WITH_LIVE_PINS = ("secrets", "configs", "init_containers", "sidecars")
-"""The fields in which compatible specs (`are_replicas_compatible`) can still differ in secret and config versions."""
+"""The spec fields that can hold secret and config versions which change without replacing replicas."""
 
 
 def target_spec(app: App, deployment: Deployment) -> AppSpec:
@@ -140,7 +140,7 @@ def _differ_only_on_nodes(state: State, before: Sequence[Port], after: Sequence[
 
 
 def is_only_monitoring(state: State, deployment: Deployment) -> bool:
-    """Return whether the deployment is only monitoring its result, and so may end early for the next one."""
+    """Return whether the rollout is done and only being monitored, so that it may end early for a new deployment."""
     if state.feature_level < MEASURED_STATES or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return False
     hooks = deployment.strategy.hooks
@@ -246,8 +246,8 @@ def _request_snapshots(
 def must_roll(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool:
     """Return whether `strategy` must be replaced by a rolling update.
 
-    That is the case if it would run new replicas beside the old ones, although they need the old ones' anonymous
-    volumes.
+    That is the case if the strategy would run old and new replicas at the same time, but the new replicas must inherit
+    the old replicas' anonymous volumes.
     """
     is_single = app.spec.replicas == 1 and not app.spec.is_global
     runs_beside = isinstance(strategy, BlueGreen) or (isinstance(strategy, Canary) and is_single)
@@ -265,7 +265,7 @@ def _as_rolling_update(strategy: Strategy) -> RollingUpdate:
 
 
 def _returns_to_standby(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> bool:
-    """Return whether this blue-green deployment of `spec` can reuse the previous one's standby replicas."""
+    """Return whether this blue-green deployment of `spec` can reuse the standby replicas of the previous deployment."""
     if not isinstance(deployment.strategy, BlueGreen) or draft.state.feature_level < RETURNS_TO_STANDBY:
         return False
     standby = app.standby
@@ -356,8 +356,8 @@ def promote_spec(draft: Draft, app: App, deployment: Deployment) -> Deployment:
 def set_spec(draft: Draft, app: App, spec: AppSpec, revision: int, reason: str) -> int:
     """Make `spec`, which is stored under `revision`, the app's spec, and add it to the history.
 
-    If `revision` is the app's present one, the replicas stay: `spec` replaces the old spec under that revision, and the
-    old spec moves to a revision without replicas.
+    If `revision` is the app's current revision, the replicas keep running: `spec` replaces the old spec under that
+    revision, and the old spec is stored under a new revision that has no replicas.
 
     Returns:
         The revision of the old spec.
@@ -428,7 +428,8 @@ def begin_rollback(draft: Draft, app: App, deployment: Deployment, reason: str) 
 def _can_standby_take_over(draft: Draft, app: App, deployment: Deployment) -> bool:
     """Return whether the old replicas on standby can take over immediately.
 
-    At least as many must be serving as there are serving new replicas, or as there were replicas before the deployment.
+    The number of serving standby replicas must reach either the number of serving new replicas, or the replica count
+    from before the deployment.
     """
     if app.standby is None or app.standby.revision != deployment.old_revision:
         return False
@@ -464,7 +465,7 @@ def finish(draft: Draft, app: App, deployment: Deployment, status: DeploymentSta
 
 
 def scale_deployment(draft: Draft, app: App, replicas: int) -> None:
-    """Scale an app during its deployment. The number stays after the deployment, and after a rollback."""
+    """Scale an app during its deployment. The new count also applies after the deployment or its rollback."""
     deployment = draft.state.find_deployment(app)
     if deployment is not None:
         put_deployment(draft, deployment, replicas=replicas, previous_replicas=replicas)

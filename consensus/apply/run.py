@@ -55,7 +55,7 @@ def begin(
 
 
 def attempt(draft: Draft, run: Run, slots: list[int]) -> list[Task]:
-    """Create tasks for those of `slots` that have neither an active task nor a successful one."""
+    """Create a task for each of `slots` that has neither an active task nor a successful task."""
     if run.waits:
         if draft.state.list_blocking_tasks(run):
             return []
@@ -103,7 +103,7 @@ def on_task_change(draft: Draft, before: Task, task: Task) -> None:
 def _was_interrupted(run: Run, task: Task) -> bool:
     """Return whether the cluster stopped the task, as for a drain, so that it does not count as a failure.
 
-    In a run without retries it does count as one, because the work must not start twice.
+    In a run without retries the stop does count as a failure, because the work must not start twice.
     """
     return not task.wanted and run.policy.backoff_limit > 0
 

@@ -100,7 +100,7 @@ def forget(draft: Draft, user_id: str) -> None:
 
 
 def unlock(draft: Draft, user_id: str) -> None:
-    """Clear a user's 2FA lockout after a password change, since whoever was guessing codes cannot continue."""
+    """Clear a user's 2FA lockout after a password change, which shuts out whoever was guessing codes."""
     factor = draft.state.second_factors.get(user_id)
     if factor is not None and factor.wrong_codes:
         draft.put(replace(factor, wrong_codes=0, locked_until_s=0.0))

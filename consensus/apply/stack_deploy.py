@@ -128,7 +128,10 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
 
 
 def _make_point(draft: Draft, row: StackDeploy, previous: StackDeploy | None) -> DeployPoint:
-    """Return the recovery point of `row`. An earlier deploy still in progress finishes its migration first."""
+    """Return the recovery point (pre-deploy snapshot record) for the deploy `row`.
+
+    If an earlier deploy is still in progress, its migration finishes first, so the point describes that deploy.
+    """
     point = deploy_point.make_point(capture_working(draft.before, row.stack), row.objects)
     if draft.state.feature_level < STACK_STATES:
         return point
@@ -273,7 +276,10 @@ def _merge(row: StackDeploy, applied: Iterable[ObjectChange]) -> tuple[ObjectCha
 
 
 def _list_leaving(state: State, row: StackDeploy) -> list[App]:
-    """Return the apps that keep serving until the deploy's last stage deletes them. A rollback skips them."""
+    """Return the apps that keep serving until the deploy's last stage deletes them.
+
+    A rollback leaves these apps alone.
+    """
     changes = row.changes if state.feature_level >= STACK_STATES else ()
     names = (each.name for each in changes if (each.kind, each.change) == ("app", "delete") and each.is_deferred)
     return [app for name in names if (app := find_row(state, "apps", row.stack, name)) is not None]
@@ -288,7 +294,9 @@ def _hold_new_versions(draft: Draft, apps: Iterable[App]) -> None:
 
 
 def _hold_restored_values(draft: Draft, stack: str) -> None:
-    """Prevent restarts for the secret values that a rollback stores again, since the apps already have them."""
+    """Mark the secret versions that a rollback stores again as seen, so that apps which have those values do not
+    restart.
+    """
     if draft.state.feature_level >= STORED_SOURCES:
         _hold_new_versions(draft, list_rows(draft.state, "apps", stack))
 
@@ -296,8 +304,8 @@ def _hold_restored_values(draft: Draft, stack: str) -> None:
 def _prune(draft: Draft, stack: str) -> None:
     """Prune a stack's deploy history, removing no-op deploys first and then the oldest.
 
-    The last two stay, because clients may still be watching them. From feature level 8 on, the newest successful code
-    deploys stay too, however many other deploys have followed.
+    The last two deploys stay, because clients may still be watching them. From feature level 8 on, the newest
+    successful code deploys stay too, however many other deploys have followed.
     """
     rows = list_deploys(draft.state, stack)
     if len(rows) <= KEPT_DEPLOYS:
@@ -325,7 +333,10 @@ def _list_needed(state: State, stack: str, rows: Sequence[StackDeploy]) -> Itera
 
 
 def _list_successful_code_deploys(rows: Iterable[StackDeploy]) -> list[StackDeploy]:
-    """Return the successful deploys that changed code, including settings changes that repaired a version."""
+    """Return the successful deploys that changed code.
+
+    A deploy of new settings counts only if it also brought in a different commit or different images.
+    """
     found, last = [], None
     for row in (each for each in rows if each.status is StackDeployStatus.SUCCEEDED):
         version = row.source.commit, {spec.image for spec in row.objects.apps.values() if spec is not None}

@@ -89,7 +89,10 @@ def _find_workload(state: State, row: StackDeploy, name: str) -> App | Job | Non
 
 
 def _observe(state: State, row: StackDeploy, name: str, known: Migration) -> Migration:
-    """Return a migration's updated record. Its revision is cleared once the deploy and the result are final."""
+    """Return a migration's record, updated with its current status.
+
+    The record's revision is cleared once the deploy has ended and the migration's result is final.
+    """
     found = _find_workload(state, row, name)
     if isinstance(found, App):
         seen = _observe_app(state, found, known.revision)

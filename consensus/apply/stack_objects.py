@@ -1,7 +1,7 @@
 """Captures a stack's members (apps, jobs and network policies) in the form in which users would write them.
 
-A capture shows either the members as they are now, or a consistent version that is suitable for saving, such as for a
-rollback.
+A *capture* is a copy of the members' specs. It shows either the members as they are now, or a consistent version
+without half-finished deploys, to be saved for a rollback or a backup.
 """
 
 from __future__ import annotations
@@ -55,7 +55,10 @@ def map_stopped(state: State, stack: str) -> dict[str, int]:
 
 
 def capture_working(state: State, stack: str) -> ReplacedObjects:
-    """Capture the stack, reverting a failed deploy's leftovers: its migration and the services waiting for it."""
+    """Capture the stack's members without the leftovers of a failed deploy.
+
+    The failed migration, and the services that wait for it, are captured at their versions from before that deploy.
+    """
     present = capture(state, stack, ReplacedObjects())
     apps = {short(app.name): app for app in list_rows(state, "apps", stack)}
     done = [
@@ -78,7 +81,10 @@ def capture_working(state: State, stack: str) -> ReplacedObjects:
 
 
 def capture_stable(state: State, stack: str) -> ReplacedObjects:
-    """Capture the current deploy plus manual changes. Unlike the live members, this is never half-deployed."""
+    """Capture the stack's last completed deploy plus any manual changes.
+
+    Unlike the live members, the result is never half-deployed.
+    """
     row, deploy = state.stack_states.get(stack), find_open_deploy(state, stack)
     baseline, present = None if row is None else row.baseline, capture_working(state, stack)
     if deploy is None or deploy.status is StackDeployStatus.FINISHING or baseline is None or not baseline.apps:

@@ -71,7 +71,11 @@ def settle_updates(draft: Draft, stack: str) -> None:
 
 
 def _has_taken_over(deployment: Deployment) -> bool:
-    """Return whether the app kept the deployment's new spec, as it does after success or a failed one-shot."""
+    """Return whether the app kept the deployment's new spec.
+
+    The app keeps the spec if the deployment completed, or if it failed after promotion without a rollback, as a
+    deployment of a one-shot app (one that runs to completion) does.
+    """
     is_kept = deployment.status is DeploymentStatus.FAILED and deployment.promoted
     return is_kept or deployment.status is DeploymentStatus.COMPLETED
 

@@ -96,7 +96,7 @@ def find_step_blockers(state: State, row: StackDeploy) -> Blockers:
 
 
 def _is_serving_repair(state: State, row: StackDeploy, change: ObjectChange) -> bool:
-    """Return whether the change's rollout has brought up an app that was down. An abort would take it down again."""
+    """Return whether the change's rollout has brought up an app that was down. An abort would stop the app again."""
     rollout = state.deployments.get(change.deployment_id)
     if state.feature_level < STORED_SOURCES or rollout is None or change.name not in row.down:
         return False
@@ -105,7 +105,11 @@ def _is_serving_repair(state: State, row: StackDeploy, change: ObjectChange) -> 
 
 
 def _may_abort(state: State, app: App, rollout: Deployment) -> bool:
-    """Return whether a rollout can be aborted: no hook or one-shot of it has started, as those must finish."""
+    """Return whether a rollout can be aborted.
+
+    It cannot once it is promoted, or once its pre hook or a one-shot replica has started, because those must finish. A
+    rollout whose migration is on a lost node can always be aborted.
+    """
     if find_lost_node(state, app) is not None:
         return True
     if rollout.promoted or rollout.step == 0:

@@ -27,7 +27,10 @@ from consensus.store.state import State
 
 
 def update(draft: Draft, stack: str, **changes: Any) -> None:
-    """Change fields of the stack's row, which is created if necessary. Does nothing below the row's feature level."""
+    """Change fields of the stack's `StackState` row, creating the row if necessary.
+
+    Does nothing while the cluster's feature level is below `STACK_STATES`.
+    """
     if draft.state.feature_level < STACK_STATES:
         return
     row = draft.state.stack_states.get(stack)
@@ -49,7 +52,7 @@ def record_baseline(draft: Draft, stack: str) -> None:
 def map_started(state: State, stack: str) -> dict[str, int]:
     """Return the revision of each running service that does not wait for a migration.
 
-    This is recorded because the deploy may add such a service's first migration.
+    This is recorded because the deploy may add a migration that such a service would otherwise have to wait for.
     """
     return {
         short(app.name): app.revision
@@ -65,9 +68,9 @@ def map_completed(state: State, stack: str) -> dict[str, int]:
 
 
 def record_rollback(draft: Draft, row: StackDeploy) -> None:
-    """Record the services that an automatic rollback restores as started, whatever happened to the migrations.
+    """Record the services that an automatic rollback restores as already started.
 
-    They have served before, so they need not wait for any migration.
+    These services have served before, so they need not wait for any migration, even one that failed.
     """
     apps = (app for app in list_rows(draft.state, "apps", row.stack) if short(app.name) not in row.down)
     started = {
@@ -113,7 +116,10 @@ def make_current(draft: Draft, row: StackDeploy) -> None:
 
 
 def _find_kept_deploy(state: State, row: StackDeploy) -> StackDeploy | None:
-    """Return the superseded deploy to which `row` was rolled back, or None. Only a non-atomic deploy can be that."""
+    """Return the superseded deploy that the rollback of `row` returned to, or None.
+
+    Only a deploy whose mode is not `atomic` can be such a target.
+    """
     current = find_current_deploy(state, row.stack)
     present = capture(state, row.stack, ReplacedObjects())
     for each in reversed(list_deploys(state, row.stack)):
@@ -126,7 +132,7 @@ def _find_kept_deploy(state: State, row: StackDeploy) -> StackDeploy | None:
 
 
 def record_restore(draft: Draft, row: Restore, saved: SavedDeploy | None) -> None:
-    """Make the objects that a restore has just swapped in the stack's current deploy."""
+    """Record the objects that a restore has just installed as the stack's current deploy."""
     state, stack = draft.state, row.stack
     if state.feature_level < STACK_STATES:
         return

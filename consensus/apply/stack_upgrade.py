@@ -109,7 +109,10 @@ def _has_spec(state: State, app: App, spec: AppSpec | None, stored: AppSpec | No
 
 
 def _restore_migrations(draft: Draft, stack: str) -> dict[str, AppSpec | None]:
-    """Complete a pre-level-7 rollback, which left the rejected migrations in place. Return their restored specs."""
+    """Finish a rollback from before feature level 7, which did not roll back failed migrations.
+
+    Return the restored spec of each such migration.
+    """
     state, rows = draft.state, list_deploys(draft.state, stack)
     changes = [row for row in rows if not row.changes_nothing]
     if not changes or not rows[-1].status.is_final:

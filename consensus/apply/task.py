@@ -191,7 +191,10 @@ def reschedule(draft: Draft, command: RescheduleTasks) -> AnyOutcome:
 
 
 def release(draft: Draft, task: Task) -> None:
-    """Detach a task from a node that is gone. A finished task stays, without a node; others are replaced."""
+    """Detach a task from a node that is gone.
+
+    A permanently finished task is kept without a node. Any other task is deleted, and replaced if it is still desired.
+    """
     if not draft.state.has_finished_for_good(task):
         forget(draft, task, recreate=task.wanted)
         return

@@ -161,7 +161,7 @@ def _revoke_scopes(draft: Draft, tenant_id: str) -> None:
 
 
 def _release(draft: Draft, user: User) -> None:
-    """Delete a user who was created for a deleted tenant, unless the account has gained other uses."""
+    """Delete a user who was created for a deleted tenant, unless the user now has roles, groups or other tenants."""
     if users.has_uses_beyond(draft.state, user, user.tenant):
         draft.put(replace(user, tenant=""))
     else:

@@ -53,7 +53,7 @@ def list_written_volumes(state: State, owner: str, specs: Iterable[WorkloadSpec]
 
 
 def list_reached_volumes(state: State, app: App, specs: Sequence[AppSpec]) -> list[Volume]:
-    """Return the volumes to snapshot before a `pre` hook, including those of the apps that it may call."""
+    """Return the volumes to snapshot before a `pre` hook, including the volumes of the apps that it depends on."""
     volumes = {volume.name: volume for volume in list_covered_volumes(state, app, specs)}
     seen, waiting = {app.name}, list(specs)
     while waiting:
@@ -89,7 +89,7 @@ def request_snapshot(
 def request_deploy_snapshot(
     draft: Draft, volume: Volume, deploy: str, app: str, revision: int, *, is_repair: bool
 ) -> str:
-    """Request an immediate snapshot for a stack deploy, for which a container of `app` waits. Return its key."""
+    """Request an immediate snapshot for a stack deploy, and return its key. A container of `app` waits for it."""
     due = UpdateSnapshot(
         name=_mint_name(draft, volume), app=app, due_for=(revision,), is_repair=is_repair, deploy=deploy
     )
@@ -109,7 +109,7 @@ def _mint_name(draft: Draft, volume: Volume) -> str:
 def extend_due(draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...]) -> None:
     """Make `revisions` also wait for a snapshot that is still due for the app's current revision.
 
-    That happens in a stopped app, for example.
+    A snapshot can still be due if the app is stopped, for example.
     """
     extended = [
         replace(each, due_for=(app.revision, *revisions))
@@ -174,9 +174,9 @@ def _list_replaced(state: State, volume: str, new: UpdateSnapshot) -> list[str]:
 def forget_volume(draft: Draft, volume: Volume) -> None:
     """Update the snapshot records before a user deletes a volume or a snapshot.
 
-    A volume's automatic snapshots are deleted with it, unless its data is unreachable, in which case they are kept like
-    that data. Snapshots that are in use become ordinary snapshots, so that they count against quotas when their use
-    ends.
+    A volume's automatic snapshots are deleted with it, unless its data is unreachable, in which case the snapshots are
+    retained along with that data. Snapshots that are in use become ordinary snapshots, so that they count against
+    quotas when their use ends.
     """
     if volume.is_automatic_snapshot:
         _unlist(draft, volume)

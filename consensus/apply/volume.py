@@ -40,7 +40,7 @@ def check_volume_ownership(draft: Draft, spec: AppSpec, replicas: int) -> Refusa
 
 
 def create(draft: Draft, command: CreateVolume, *, per_node: bool = False) -> AnyOutcome:
-    """Create a volume. `per_node` is passed on to `volume_group.set_default_policy`."""
+    """Create a volume. `per_node` means that its data belongs to one replica of a global app, and is not mirrored."""
     volume = command.volume
     if volume.name in draft.state.volumes:
         return conflict(f"volume {volume.name!r} already exists")

@@ -197,7 +197,10 @@ def _restart_users(draft: Draft, volume: Volume, node_id: str, switch: Callable[
 
 
 def _make_persistent_undo(draft: Draft, cause: str) -> Undo | None:
-    """Return an undo record that keeps the data that `cause` replaces until a user deletes it."""
+    """Return a non-expiring undo record, which keeps the replaced data until a user deletes it.
+
+    `cause` describes the operation that replaces the data. Return None if the cluster does not support undo yet.
+    """
     return Undo(cause=cause, index=draft.index, expires=False) if can_undo(draft.state) else None
 
 
@@ -299,7 +302,10 @@ def _switch(
 
 
 def _replace_waiting(draft: Draft, volume: str, node_id: str) -> None:
-    """Replace the tasks that wait for missing data. Their successors start at once, wherever the data is now."""
+    """Replace the tasks on a node that are waiting for the volume's missing data.
+
+    The replacements start immediately, on the node that now has the data.
+    """
     for task in draft.state.list_volume_users(volume):
         if task.node_id == node_id and task.wanted and not task.is_ended_attempt and task.id in draft.state.tasks:
             forget(draft, task, recreate=True)

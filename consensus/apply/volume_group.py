@@ -4,8 +4,8 @@ Volumes that are mounted together form a *group*, which is replicated as a unit 
 nodes. A *fence* stops a cut-off writer from writing, so that a mirror can safely take over. `volume_writer` changes a
 group's writer.
 
-A node deletes a mirror only after `_discard`, which is called only while the writer has the data or after a user has
-deleted the volume. If a mirror loses its record in any other way, its node keeps the data.
+A node deletes its mirror only after `_discard` has marked it for deletion. That happens only while the writer has the
+data, or after a user has deleted the volume. If a mirror loses its record in any other way, its node keeps the data.
 """
 
 from __future__ import annotations
@@ -196,7 +196,10 @@ def _check_arrangement(draft: Draft, command: ArrangeGroups, before: Sequence[Vo
 def make_group(
     draft: Draft, volumes: Sequence[str], writer: str, keys: Mapping[str, str], before: Sequence[VolumeGroup] = ()
 ) -> VolumeGroup:
-    """Return a new group without mirrors, which inherits `keys` and the lease and history of the groups `before`."""
+    """Return a new volume group without mirrors.
+
+    The group inherits the replication keys in `keys`, and the lease and failover history of the groups in `before`.
+    """
     promoted = [group for group in before if group.promotion and not group.keys.keys().isdisjoint(volumes)]
     last = max(promoted, key=lambda group: group.promotion.at_s if group.promotion else 0.0, default=None)
     return VolumeGroup(
@@ -270,8 +273,9 @@ def leave_group(draft: Draft, volume: str, *, deleted: bool = False) -> None:
 def prepare_data_replacement(draft: Draft, volume: str, node_id: str, engine_name: str) -> None:
     """Prepare a volume's group for the copy `engine_name` on the node to become the volume's data.
 
-    If the copy is in the writer's storage pool, the mirrors stay and receive only the differences. A new epoch keeps
-    them from taking over before that. Otherwise the volume leaves its group.
+    If the copy is in the writer's storage pool, the mirrors stay and receive only the differences. The group gets a new
+    epoch, so that no mirror can take over until it has received them. If the copy is anywhere else, the volume leaves
+    its group.
     """
     state = draft.state
     group = find_group(state, volume)
@@ -331,7 +335,9 @@ def forget_mirrors(draft: Draft, command: ForgetMirrors) -> AnyOutcome:
 
 
 def forget_node(draft: Draft, node_id: str) -> None:
-    """Delete the records of a removed node. A machine that joins under its name starts without any."""
+    """Delete a removed node's storage pool and mirror records, so that a new node of that name does not inherit
+    them.
+    """
     if node_id in draft.state.storage_pools:
         draft.delete(StoragePoolReport, node_id)
     for order_id in sorted(key for key, order in draft.state.mirror_discards.items() if order.node_id == node_id):

@@ -330,7 +330,10 @@ def _bind(draft: Draft, name: str, node_id: str, engine_name: str, line: str, lo
 
 
 def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
-    """Start a new epoch with `to` as the writer and the old writer as a mirror, and move its tasks off it."""
+    """Make the node `to` the group's writer in a new epoch.
+
+    The old writer becomes a mirror, and the tasks that use the volumes there are rescheduled.
+    """
     former = group.writer
     others = [each for each in (*group.mirror_ids, former) if each != to and is_member(draft.state, each)]
     changed = replace(group, writer=to, epoch=draft.index, mirrors=tuple(map(Mirror, others)))

@@ -81,7 +81,7 @@ STANDARD = {
     "was given to another node": "was assigned to another node",
     "was given up, and will be tried again": "failed, and will be retried",
 }
-"""Maps phrases of version 0.6.0 to their replacements from the `STANDARD_TERMS` level on.
+"""Maps phrases of version 0.6.0 to the phrases that replace them from feature level `STANDARD_TERMS` on.
 
 The source code keeps the older phrases, because messages also quote errors from nodes. Replacing in the other direction
 would alter those quotations while the cluster still has older nodes, which do no replacing.

@@ -5,15 +5,15 @@ random numbers or network, so every node computes the same state from the same e
 maps with a type tag; new fields need a default.
 
 base.py            the base class of all commands, and the generic commands for simple resource types
-access.py          roles, groups, and notes for the audit log
+access.py          roles, groups, and audit log records
 address.py         floating addresses
 alert.py           alerts; alert_receiver.py: their receivers
-app.py             apps, as users change them
+app.py             apps: deploying, scaling, stopping and deleting them
 backup.py          scheduled backups
 backup_policy.py   the backup policy, and the backups of stacks
 catalog_source.py  catalog sources
 certificate.py     certificates of domains
-clock.py           the leader's repairs after a wrong clock
+clock.py           corrections of stored timestamps after a clock was wrong
 clone.py           clones of stacks, and restore tests
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
 cluster.py         cluster creation, and the cluster's own secrets
@@ -27,7 +27,7 @@ login_provider.py  OpenID Connect providers, and the logins of their users
 move.py            moves of running replicas
 network_policy.py  network policies
 node.py            nodes
-overlay.py         the overlay
+overlay.py         the overlay network
 ownership.py       the owners of objects
 pipeline.py        pipelines and their runs
 restore.py         the restores of stacks
@@ -35,7 +35,7 @@ stack.py           the deploys of stacks, and their rollback targets
 adoption.py        the adoption of a compose project by a deploy
 preview.py         previews of pull requests
 priority.py        priority classes
-operation.py       operations without another row, and those that wait
+operation.py       the locks and queue entries of long-running operations
 reboot.py          reboots of machines
 response.py        the stored responses of requests with an Idempotency-Key
 secret.py          secrets
@@ -46,9 +46,9 @@ task.py            tasks: the leader's decisions, and the reports of agents
 tenant.py          tenants
 second_factor.py   two-factor authentication
 user.py            users and their credentials
-volume.py          volumes; anonymous_volume.py: those that no spec names; volume_group.py: their copies on other nodes
-data_transfer.py   transfers of a replica's own files into new volumes
-domain.py          the observations of domains, and their pages
+volume.py          volumes; anonymous_volume.py: volumes that no spec names; volume_group.py: volume replication
+data_transfer.py   copying the files in a replica's container into new volumes
+domain.py          how domains respond to probes, and their custom and maintenance pages
 database.py        databases: the streams of their WAL, their restores and their major upgrades
 """
 

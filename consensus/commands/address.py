@@ -7,7 +7,7 @@ from consensus.model.address import FloatingAddress
 
 
 class CreateAddress(CreateRow[FloatingAddress], frozen=True):
-    """Create a floating address, replacing a suspended one. `apply` fills in the fields that users do not set."""
+    """Create a floating address, replacing a suspended one. The state machine fills in the remaining fields."""
 
 
 class DeleteAddress(DeleteRow[FloatingAddress], frozen=True):
@@ -15,7 +15,7 @@ class DeleteAddress(DeleteRow[FloatingAddress], frozen=True):
 
 
 class AssignAddress(Command, frozen=True):
-    """Set the current and the desired node of a floating address at a cloud provider."""
+    """Set the node to which a cloud provider routes a floating address, and the node to which it should move."""
 
     address: str
     assigned_to: str | None = None

@@ -23,7 +23,7 @@ class StopAdoptedProject(Command, frozen=True):
 
 
 class BindAdoptedVolumes(Command, frozen=True):
-    """Make the finished data copies the data of their volumes, which lets the deploy start."""
+    """Bind the finished copies of the project's data to their new volumes, which lets the deploy start."""
 
     deploy: str
 

@@ -34,7 +34,10 @@ class DeleteSilence(DeleteRow[Silence], frozen=True):
 
 
 class RecordSentAlerts(Command, frozen=True):
-    """Record that `receiver` was notified of the new alerts `begun`, and of the resolved alerts with ids `ended`."""
+    """Record which notifications `receiver` was sent.
+
+    `begun` are the new alerts, and `ended` are the ids of the resolved alerts.
+    """
 
     receiver: str
     begun: list[Alert] = field(default_factory=list)

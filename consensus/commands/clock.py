@@ -24,9 +24,10 @@ class RewindTimes(Command, frozen=True):
 
 
 class RewindWaits(Command, frozen=True):
-    """Restart at `to_s` the timers that are dated after `after_s`, and end impossibly long lockouts.
+    """Restart at `to_s` the timers that are dated after `after_s`.
 
-    Times are in Unix seconds. Event times and expiries do not change.
+    Also end login lockouts that would last impossibly long. Times are in Unix seconds. Event times and expiries do not
+    change.
     """
 
     after_s: float

@@ -28,7 +28,7 @@ class RemoveImageName(Command, frozen=True):
 
 
 class Holders(Struct, frozen=True):
-    """The nodes that store the image with `digest` in the row `id`."""
+    """The nodes that store one image. `id` is the key of the image's row, and `digest` selects the version."""
 
     id: str
     digest: str

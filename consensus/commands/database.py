@@ -12,7 +12,7 @@ class RestoreDatabase(Command, frozen=True, kw_only=True):
     """Make the copy `engine_name` the database's data, and restart the app. The current data is kept for undo.
 
     Attributes:
-        cause: as in `Undo`.
+        cause: the reason for the restore, which is stored with the old data (see `Undo`).
         image: the image that the app needs for that data, if its current image cannot open it.
     """
 
@@ -58,8 +58,8 @@ class ForgetDatabase(Command, frozen=True):
 class OpenWalStream(Command, frozen=True):
     """Replace the database's WAL stream with one to the mirror on `node_id`, or with none if that is "".
 
-    The server may commit without the previous mirror only after this command. It is therefore rejected once the writer
-    counts as lost.
+    Only after this command may the database server commit without waiting for the previous mirror. The command is
+    therefore rejected once `writer`, the server's node, counts as lost.
     """
 
     app: str
@@ -75,7 +75,7 @@ class ConfirmWalStream(Command, frozen=True):
 class UnconfirmWalStream(Command, frozen=True):
     """Mark the WAL stream as unconfirmed, so that no failover relies on it.
 
-    The stream continues, but `writer` can no longer observe the server.
+    The stream continues, but `writer`, the server's node, can no longer observe the server.
     """
 
     app: str

@@ -7,7 +7,10 @@ from consensus.model.image_update import NewImage
 
 
 class RecordImageCheck(Command, frozen=True):
-    """Replace the result of the last check for new images. `apply` determines which `images` were already tried."""
+    """Replace the result of the last check for new images.
+
+    The state machine determines which of the `images` were already tried.
+    """
 
     app: str
     images: tuple[NewImage, ...] = ()

@@ -1,6 +1,7 @@
 """Raft commands for the operation lock, which makes conflicting long-running operations wait for each other.
 
-They cover operations that have no other row (`consensus.model.operation`), and queued operations.
+The commands record operations that the cluster state does not otherwise track (`consensus.model.operation`), and start
+queued operations.
 """
 
 from __future__ import annotations

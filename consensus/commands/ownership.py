@@ -9,7 +9,8 @@ from consensus.model.ownership import AuthorRights, Ownership
 class SetOwnership(Command, frozen=True):
     """Set an object's owner, and how much access to nodes the object has.
 
-    `author_rights` is for a pipeline whose settings the owner now takes responsibility for. None leaves them unchanged.
+    If the object is a pipeline, `author_rights` replaces the permissions with which its settings are applied. None
+    leaves those permissions unchanged.
     """
 
     row: Ownership

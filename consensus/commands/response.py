@@ -7,7 +7,9 @@ from consensus.model.origin import StoredResponse
 
 
 class ClaimRequest(Command, frozen=True):
-    """Reserve an idempotency key, either with a claim or with the response of a request that needed no command.
+    """Reserve an idempotency key.
+
+    `row` is either a claim, which marks a request in progress, or the response of a request that needed no command.
 
     Rejected if the key already has a row other than `abandoned`. A response is also rejected if a command was committed
     with the key.

@@ -29,7 +29,8 @@ class PlaceRestore(Command, frozen=True):
 class AdvanceRestore(Command, frozen=True):
     """Move a restore to another stage, or end it.
 
-    Repeating the stage `fetching` records `message` as its blocker. Repeating `starting` opens the domains early.
+    If the restore is already in the stage `fetching`, the command records `message` as the reason why it waits. If it
+    is already in `starting`, the stack's domains start serving early.
     """
 
     id: str
@@ -55,7 +56,10 @@ class FinishSwap(Command, frozen=True):
 
 
 class ReleaseRestore(Command, frozen=True):
-    """Discard what a finished restore keeps for undo. With `starts`, a stack that lacks data may run again."""
+    """Discard the data that a finished restore keeps for undo.
+
+    With `starts`, the stack may run again even if some of its data was not restored.
+    """
 
     id: str
     starts: bool = False

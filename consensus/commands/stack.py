@@ -16,9 +16,9 @@ class SetStackCheckpoint(Command, frozen=True):
 
 
 class SetStackRendering(Command, frozen=True):
-    """Record the source from which the preceding operations in the batch were rendered.
+    """Record the source files and specs from which the preceding commands in the batch were rendered.
 
-    None is for a return to a deploy that has no such record.
+    `rendering` is None after a rollback to a deploy that has no such record.
     """
 
     stack: str
@@ -30,7 +30,7 @@ class BeginStackDeploy(Command, frozen=True, kw_only=True):
 
     Attributes:
         pending: the objects that the batch has not brought to their desired state, with None for those to delete. The
-            one-shot services in its `completed` do not run.
+            one-shot services, such as migrations, that are listed in `pending.completed` do not run again.
         previous_version: the version of the stack's newest deploy when this one was planned. The command is rejected if
             that has changed, or if `row` does not have the next number.
     """

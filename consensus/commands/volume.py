@@ -79,7 +79,10 @@ class DeleteKeptCopy(Command, frozen=True):
 
 
 class ReportComparisons(Command, frozen=True):
-    """Record how a former writer's retained copies, by id, compare with the data that took over."""
+    """Record how the retained copies on a former writer node differ from the data that replaced them.
+
+    `comparisons` is keyed by copy id.
+    """
 
     node_id: str
     comparisons: dict[str, Comparison]
@@ -88,7 +91,8 @@ class ReportComparisons(Command, frozen=True):
 class KeepForUndo(Command, frozen=True, kw_only=True):
     """Record `engine_name` as an undo copy of the live copy `source`, which a node is about to change.
 
-    `cause`, `is_sync` and `is_partial` are as in `Undo`. Rejected if `source` is not the live copy.
+    `cause`, `is_sync` and `is_partial` describe the change; see the fields of `Undo`. Rejected if `source` is not the
+    live copy.
     """
 
     volume: str
@@ -125,7 +129,7 @@ class ClaimCopy(Command, frozen=True):
 
 
 class RenewCopy(Command, frozen=True):
-    """Record that a node is about to replace a live copy's contents, which starts a new data lineage.
+    """Record that a node is about to replace a live copy's contents, so the new data does not descend from the old.
 
     Rejected if the copy is not live. With `load`, an app replaces the contents by loading a dump, and the volume does
     not move until `EndDumpLoad`.
@@ -152,7 +156,7 @@ class EndDumpLoad(Command, frozen=True):
 class ReportReversion(Command, frozen=True):
     """Record that a node's disk reverted to an earlier state, as `evidence` shows.
 
-    The data of its volumes starts a new lineage.
+    From then on, the data of its volumes counts as unrelated to their earlier data.
     """
 
     node_id: str

@@ -72,7 +72,10 @@ class ArrangeGroups(Command, frozen=True):
 
 
 class AddReplica(Command, frozen=True):
-    """Give volumes that are mounted together their first mirror, on `node_id`, unless a user has set their copies."""
+    """Give volumes that are mounted together their first mirror, on `node_id`.
+
+    This does not apply if a user has set their number of copies.
+    """
 
     volumes: tuple[str, ...]
     writer: str
@@ -146,7 +149,7 @@ class ReportPool(Command, frozen=True):
 
 
 class ReportMirror(Command, frozen=True):
-    """Record whether the mirror on `node_id` has a complete replication round of this epoch (`current`)."""
+    """Record whether the mirror on `node_id` has received a complete copy of the data in this epoch (`current`)."""
 
     group: str
     epoch: int
@@ -193,7 +196,10 @@ class ExtendLease(Command, frozen=True):
 
 
 class BoundLags(Command, frozen=True):
-    """Replace the group's `lag_bounds`. The leader commits this before granting a lease that would violate one."""
+    """Replace the group's `lag_bounds`, the guaranteed maximum replication lag of each mirror.
+
+    The leader commits this before granting a lease that would violate a bound.
+    """
 
     group: str
     epoch: int

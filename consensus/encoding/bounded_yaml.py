@@ -26,9 +26,15 @@ from consensus.model.expansion import (
 
 FastLoader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 MAX_KEY_CHARACTERS = 4096
-"""The maximum key length. It matters because readers repeat a key in the path of every value below it."""
+"""The maximum key length.
+
+It matters because code that reads a document repeats a key in the path of every value below it.
+"""
 MAX_ITEMS = 100_000
-"""The maximum number of items in one list or mapping. Counting up to the overall value limit takes seconds."""
+"""The maximum number of items in one list or mapping.
+
+Without it, a huge list would be parsed for seconds before it reached the limit on the total number of values.
+"""
 _NO_BREAK = "\u00a0"
 _NO_BREAK_AS_SYNTAX = re.compile(rf"(-|[\w./-]+:)?{_NO_BREAK}")
 

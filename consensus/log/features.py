@@ -304,14 +304,14 @@ APP_EVENTS = 3
 REPEATED_ROLLBACKS = 3
 """From this level on, a request to roll back a deployment that is already rolling back is accepted."""
 ROLLBACK_SHARES = 8
-"""From this level on, a rollback records the serving replicas, to cap the rejected revision's traffic."""
+"""From this level on, a rollback records the serving replicas, to limit traffic to the failed revision."""
 STACK_INTENT = 8
 """From this level on, a stack's settings determine its alerts and history.
 
-Conflicting changes to the settings are also resolved by a rule.
+A fixed rule also resolves conflicting changes to those settings.
 """
 RETURNS_TO_STANDBY = 3
-"""From this level on, a blue-green deployment of the standby revision reuses the standby's replicas."""
+"""From this level on, a blue-green deployment back to the standby (previous) revision reuses its replicas."""
 DOMAINS_OF_NAMESPACES = 4
 """From this level on, a user limited to some namespaces cannot route other namespaces' domains."""
 ANONYMOUS_VOLUMES = 4
@@ -343,7 +343,7 @@ ENDING_APPS = 4
 BACKUP_ADVICE = 4
 """From this level on, a backup alert includes the command that retries the backup."""
 GUARDED_PLACEMENT = 4
-"""From this level on, `internal` workloads and those with a network policy need a node with the overlay."""
+"""From this level on, `internal` workloads and workloads with a network policy need an overlay network node."""
 DEPLOY_KEYS = 4
 """From this level on, pipelines can clone repositories over SSH."""
 ROUTE_LOGINS = 4
@@ -393,7 +393,11 @@ COMPARED_FAILOVERS = 6
 The stack gets one alert with the result.
 """
 FINDINGS = 5
-"""From this level on, tasks report findings, cloud machines their stage, and closed domains the reason."""
+"""From this level on, more diagnostics are stored.
+
+Tasks report findings (detected problems), cloud machines report their provisioning stage, and a node that cannot serve
+a domain reports the reason.
+"""
 AWAITED_REPLICAS = 5
 """From this level on, a replica on a lost node is kept until its replacement is serving."""
 WRITERS_STAY_UP = 5
@@ -419,7 +423,7 @@ COMPARED_AGES = 5
 SECRET_REFERENCES = 5
 """From this level on, nodes expand secret references in commands, variables, labels and health checks."""
 OWNERS = 5
-"""From this level on, anything that acts automatically has an owner, and stops if the owner loses permission."""
+"""From this level on, automated objects such as pipelines have an owner, and stop if the owner loses permission."""
 OBSERVED_DOMAINS = 5
 """From this level on, nodes report how domains respond, and support domain pages, compression and HSTS."""
 DATABASES = 5
@@ -429,7 +433,8 @@ CATALOG = 5
 REHEARSED_UPGRADES = 6
 """From this level on, a major database upgrade is rolled back if the new version does not start.
 
-The upgrade also records what it drops. Restoring a database, or undoing a restore, restarts the apps that depend on it.
+The upgrade also records warnings about anything that it does not carry over. Restoring a database, or undoing a
+restore, restarts the apps that depend on it.
 """
 ADAPTED_TEMPLATES = 6
 """From this level on, a stack from a template records its remapped ports, corrected mounts and pool."""
@@ -458,12 +463,12 @@ CHECKED_ROLLBACKS = 6
 INPUT_AUTHORS = 6
 """From this level on, the state records the permissions of the author of each secret and config file.
 
-It also records who chose a destination.
+The state also records who chose the destination to which an object sends data.
 """
 SCHEDULED_SERVICES = 6
 """From this level on, jobs can depend on apps, and a service of a compose file can have a schedule."""
 RESTORED_LINES = 6
-"""From this level on, a volume records the data lineage that a restore started."""
+"""From this level on, a volume records the new lineage (history of its data) that a restore started."""
 STRIPPED_PREFIXES = 6
 """From this level on, a route can strip a part of its path."""
 ROUTE_RULES = 6
@@ -516,9 +521,9 @@ Such replicas also keep their hostname.
 STANDARD_TERMS = 7
 """From this level on, refusals and stored alerts use the `STANDARD` wording in consensus/apply/wording.py."""
 ANNOUNCED_SERVERS = 7
-"""From this level on, a node ends a WAL stream's confirmation before starting another database server.
+"""From this level on, a node stops synchronous WAL confirmation before it starts another database server.
 
-So placing a server no longer has to end it.
+So the command that places the server on a node no longer has to stop that confirmation.
 """
 SYNC_INTERVALS = 7
 VERIFIED_POOLS = 7
@@ -532,7 +537,7 @@ STORED_SOURCES = 8
 The settings no longer record hidden values.
 """
 ADOPTED_PROJECTS = 8
-"""From this level on, a stack records the Compose project that it took over, and alerts if that returns."""
+"""From this level on, a stack records the Compose project that it took over, and alerts if it runs again."""
 PREMISES = 8
 """From this level on, an entry lists the rows that its command was derived from, as preconditions.
 
@@ -546,7 +551,7 @@ DATABASE_PASSWORDS = 8
 A rollback never returns to an older password.
 """
 ONE_VARIABLE_STORE = 8
-"""From this level on, a Git stack's settings hold all its variables; its pipeline's fields only show them."""
+"""From this level on, a Git stack's variables are stored only in its settings, and its pipeline mirrors them."""
 FIELD_SETTINGS = 8
 """From this level on, a stack's settings can set any service field, and define services that extend others.
 
@@ -1116,9 +1121,9 @@ def _compute_field_level(field: tuple[type[Struct], str], value: Any) -> int:
 def _describe_struct(kind: type[Struct]) -> tuple[int, list[tuple[str, Any, bool]]]:
     """Return the level that introduced `kind`, and the fields that can raise a command's level.
 
-    Those are fields that are new, reference rows, or can contain new structs, fields or references. Each is returned as
-    (name, default, is_reference). Other fields are skipped for speed, because batches have hundreds of reports or
-    placements.
+    A field can raise the level if it was added later, references a row, or can contain such a field or a newer struct.
+    Each is returned as (name, default, is_reference). Other fields are skipped for speed, because batches have hundreds
+    of reports or placements.
     """
     newer = {*FIELDS_SINCE, *TYPES_SINCE, *VALUES_SINCE, *ITEMS_SINCE, *FORMS_SINCE}
     kinds = frozenset((*COMMANDS_SINCE, *ROWS_SINCE, *(owner for owner, _ in newer)))

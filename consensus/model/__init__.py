@@ -1,20 +1,20 @@
 """The rows of the replicated state and their values: frozen Structs, one file per resource type, without I/O or clock.
 
 workload.py          the common part of the specs of apps and jobs: the containers, and the nodes where they may run
-container_settings.py  the settings that every container can have; container_values.py: reads those with a syntax
+container_settings.py  the settings of every container; container_values.py: parses devices, capabilities and so on
 side_container.py    sidecars and init containers; host_access.py: settings that give node access
-mounts.py            volumes, directories, secrets and configs in containers; data_mounts.py: checks of the last two
-tmpfs.py             Docker's short form of a directory in memory
+mounts.py            mounts in containers; data_mounts.py: validates the mounts of secrets and configs
+tmpfs.py             Docker's short syntax for tmpfs mounts
 resources.py         requests and limits; devices.py: GPUs and other devices, and which replica gets which
 engine_support.py    which settings the process engine cannot honour
 app.py               apps; app_spec.py: their specs
 job.py               jobs; run.py: their runs; schedule.py: cron schedules
-task.py              tasks: replicas of apps and attempts of runs; wait.py: why a placed task cannot start yet
+task.py              tasks: replicas of apps and attempts of job runs; wait.py: why a placed task cannot start yet
 findings.py          problems that a node has found in a container, such as a closed port or a crash loop
 missing_database.py  detects an app that lacks its database's URL, or requires TLS from its database
 remedies.py          advice on how to fix a failing container
 legacy_messages.py   recovers state from the messages of older nodes
-deployment.py        deployments; strategy.py: how they proceed; hook.py: commands that they run
+deployment.py        deployments; strategy.py: update strategies; hook.py: deployment hooks
 autoscale.py         autoscaling by CPU usage
 dependency.py        the order in which apps start
 health_check.py      health checks, and post-start and pre-stop actions
@@ -25,23 +25,23 @@ priority.py          priority classes
 catalog_source.py    template collections for the catalog
 move.py              moves of running replicas
 image_settings.py    image garbage collection settings; observability_settings.py: metrics export settings
-component_alerts.py  alerts about failing parts of daemons
-image.py             names and digests of images; image_pin.py: those in specs; architecture.py: CPU architectures
+component_alerts.py  alerts about failing daemon components
+image.py             image names and digests; image_pin.py: digests pinned in specs; architecture.py: CPU architectures
 image_update.py      automatic image update settings, and the last check of the tags
 cluster_image.py     images stored in the cluster
-container.py         checks of the texts in a container's spec
+container.py         validates the strings in a container's spec
 pattern_errors.py    readable descriptions of field patterns, in place of regular expressions
 expansion.py         limits on how large a user's document may grow while it is parsed
 quantity.py          sizes and durations as users write them; urls.py: checks of URLs and servers
 service.py           services; published_port.py: ports that nodes open for clients
-http_route.py        domains and paths under which HTTP clients reach apps; route_login.py: their logins
-route_headers.py     their headers and CORS; route_patterns.py: their rewrites; rate_limit.py: their rate limits
+http_route.py        domains and paths under which HTTP clients reach apps; route_login.py: route logins
+route_headers.py     route headers and CORS; route_patterns.py: route rewrites; rate_limit.py: route rate limits
 forward_auth.py      forward authentication: another server authorizes the requests of a route
-network.py           the overlay
+network.py           the overlay network
 address.py           floating addresses
 isolation.py         networks of containers; network_policy.py: policies for connections
 ownership.py         the owner on whose behalf an object acts
-pipeline.py          pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: their commands
+pipeline.py          pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: custom steps
 pipeline_stack.py    a stack as the target of a pipeline
 stack_deploy.py      the deploys of stacks
 stack_settings.py    what users have set for a stack outside of its files
@@ -51,8 +51,8 @@ spec_merge.py        compares and merges specs field by field
 stack_build.py       the build settings of a stack without a compose file
 spec_patch.py        merge patches on specs, for the settings of stacks
 adoption.py          the adoption of a compose project by a deploy
-stack_checkpoint.py  what the last deploy of a stack has replaced
-stack_contents.py    what a recovery point holds besides the data of volumes
+stack_checkpoint.py  the objects that a stack's last deploy replaced, for rollback
+stack_contents.py    the contents of a stack backup other than volume data
 restore.py           the restores of stacks
 pipeline_run.py      runs of pipelines; pipeline_cache.py: the caches kept between runs
 ssh.py               SSH addresses of repositories, and host keys
@@ -61,34 +61,34 @@ commit_status.py     the status of commits at git servers
 path_patterns.py     patterns of paths, as in .dockerignore
 image_scan.py        vulnerabilities of images; security_policy.py: which images may run
 certificate.py       certificates of domains; domain_settings.py: settings of domains
-added_database.py    how the server and the data of a stack's added database are recognized
-database_logins.py   the address, account and URL with which clients log in to such a database
-database_variables.py  the variables that added databases define, and the values of settings that name them
+added_database.py    naming conventions of added databases, which users add through a stack's settings
+database_logins.py   the address, account and URL with which clients log in to an added database
+database_variables.py  the variables that added databases define, and `${NAME}` expansion in settings
 database_settings.py the images of the databases that are added to stacks
 secret.py            secrets; config_file.py: config files; versions.py: their versions
 tls_settings.py      the CAs that the cluster trusts for outgoing connections
 secret_references.py  placeholders for secret values in a spec
 volume.py            volumes; backup.py: their scheduled backups; copy_record.py: their live, kept and discarded copies
 recovery_point.py    the recovery points in a backup repository, and their retention
-backup_selection.py  the host paths and the patterns in the backup settings of a stack
+backup_selection.py  the host paths and file patterns that select what a stack backup contains
 backup_policy.py     the cluster's backup policy, and the backups of each stack
-volume_group.py      volumes with copies on other nodes; volume_settings.py: the cluster's defaults for them
+volume_group.py      volumes with copies on other nodes; volume_settings.py: cluster-wide volume defaults
 database.py          database apps, whose commits are replicated synchronously
 postgres_options.py  the settings on the command line of a PostgreSQL server
 update_snapshot.py   the snapshots of volumes before updates of their apps
-anonymous_volume.py  the volumes of replicas at paths for which their spec names none
-data_transfer.py     moves a replica's own files into the new volumes that an update mounts over them
+anonymous_volume.py  anonymous volumes, which a replica gets although its spec does not name them
+data_transfer.py     copies files from a replica's container into new volumes that an update mounts over them
 misplaced_data.py    data directories that a secret reference has moved out of their volumes
 data_paths.py        where the images of database servers write their data
 node.py              nodes
 cloud_provider.py    cloud providers; cloud_machine.py: machines that the cluster creates there
 node_pool.py         node pools
-operation.py         the stages of long operations, and the rows of those that one daemon runs
+operation.py         long-running operations, and the records that make conflicting ones wait
 reboot.py            reboots of machines
 mount_passwords.py   the passwords in the mount options of volumes
 cluster.py           the cluster's identity and secrets; setting.py: its settings; join_token.py: tokens for new nodes
 clone.py             isolated copies of stacks
-upgrade.py           when the cluster has reached a feature level
+upgrade.py           records when the cluster reached each feature level
 namespace.py         namespaces; tenant.py: the tenants that they belong to
 user.py              users, API keys and revoked tokens; access.py: roles and groups
 second_factor.py     two-factor authentication

@@ -79,8 +79,8 @@ class VolumeAdoption(Struct, frozen=True):
     Containers from versions before feature level 4 have such volumes. The node `node_id` copies the data once the
     container is gone, and then deletes this row. Until then, no new container mounts `volume`.
 
-    `line` is the data lineage of the volume's empty `LiveCopy`. If that has changed, a user has given the volume other
-    data.
+    `line` identifies the volume's initial, empty data (the lineage id of its `LiveCopy`). If the volume's id differs, a
+    user has since given the volume other data.
     """
 
     volume: str
@@ -92,7 +92,8 @@ class VolumeAdoption(Struct, frozen=True):
 def slot_key(task: Task) -> str:
     """Return the key under which a task's anonymous volumes are stored.
 
-    This is its slot or, for a global app, its node, because nodes take over each other's slots.
+    The key is the task's slot (its replica number). For a global app it is the node, because a slot can pass from one
+    node to another.
     """
     return f"@{task.bound_to}" if task.bound_to else str(task.slot)
 
@@ -136,7 +137,10 @@ def with_mounts(spec: AppSpec, mounts: Sequence[AnonymousMount]) -> AppSpec:
 
 
 def mounted(container: C, name: str, mounts: Sequence[AnonymousMount]) -> C:
-    """Return the container `name` with its `mounts` added as single-writer volumes, replacing others at their paths."""
+    """Return `container`, whose name is `name`, with its share of `mounts` added as single-writer volumes.
+
+    They replace any other mounts at the same paths.
+    """
     own = {mount.path: mount.volume for mount in mounts if mount.container == name}
     if not own:
         return container

@@ -82,12 +82,14 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
         data_versions: the newest versions of the app's secrets and configs at its last deploy, keyed by resource, such
             as ``secrets/db-password``. Only newer versions trigger a rollout, so that a rollback to earlier ones is not
             undone.
-        followed: the versions that the app's restart dependencies had when its replicas last started.
+        followed: for each dependency whose update restarts this app, the version that it had when this app's replicas
+            last started.
         confined: whether the app was written by a user who is limited to some namespaces. The process engine then runs
             it only on nodes that trust its namespace.
         pages: the maintenance and error pages, by domain. They are not part of the spec, so that a deploy does not end
             maintenance mode.
-        hostnames: the hostnames that Docker chose, in an adopted project or below feature level 7, by `slot_key`.
+        hostnames: the container hostnames that Docker chose and that replicas keep, by `slot_key`. They come from an
+            adopted Compose project, or from before feature level 7.
     """
 
     spec: AppSpec

@@ -122,8 +122,9 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         drain_timeout: how long a replica keeps running after it leaves the endpoints. Unless this is 0, in-flight
             requests to its domains then finish, too.
         depends_on: the apps that must be up before the first replica starts.
-        min_available: how many replicas (a number or percentage) suffice for dependent apps, and in a drain without
-            room for successors; by default all. If replicas must not run twice, a drain may stop all by default.
+        min_available: how many replicas (a number or percentage) must serve before dependent apps start, and during a
+            node drain that lacks capacity for replacements; by default all. If replicas must not run twice, a drain may
+            by default stop all of them.
         reschedule_after: how long to wait for a lost node before replacing its replicas. The default is 0, or 5 minutes
             for global replicas and those that write to an anonymous volume or host path. A network volume's only writer
             waits until its node returns or is removed.
@@ -142,8 +143,8 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         virtual_services: services that behave like Kubernetes Services.
         image_updates: reports or rolls out new digests of the image tags; off by default.
         database: ``postgres`` enables synchronous replication and point-in-time recovery.
-        without_copy: what a `database` or a route with `durable_responses` does without a synchronous standby:
-            ``continue`` with an alert and no automatic failover, or ``wait``.
+        without_copy: the behaviour of a `database`, or of a route with `durable_responses`, while there is no
+            synchronous standby: ``continue`` with an alert and no automatic failover, or ``wait``.
     """
 
     mode: Literal["replicated", "global"] = "replicated"

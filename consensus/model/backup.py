@@ -233,9 +233,10 @@ class BackupSchedule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         last_good: the latest result without an error.
         failures: the number of consecutive failures.
         skipped: the last due time at which no backup was made, and the reason.
-        verifying, last_verification, verified_until_s: as `running`, `last` and `scheduled_until_s`, for verifications.
+        verifying, last_verification, verified_until_s: the running verification, the latest verification result, and
+            the time up to which scheduled verifications have been handled.
         run_now: whether the first backup is due as soon as the volume's apps serve.
-        is_requested: whether a user's backup is waiting for another operation; from feature level 7.
+        is_requested: whether a backup that a user requested is waiting for another operation; from feature level 7.
     """
 
     spec: BackupSpec

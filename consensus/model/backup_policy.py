@@ -101,9 +101,9 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     Attributes:
         schedule: a cron expression, or ``off``; by default the policy's schedule.
         exclude: the names of volumes, and the host paths, that need no backup. ``NAME:PATTERN`` excludes only the
-            matching files of one, as ``uploads:*.tmp`` does.
-        include: the host paths to back up, as ``/PATH`` or ``NODE:/PATH``. Adding one needs permission
-            ``nodes:update``. A request without this field keeps them.
+            matching files of a volume or host path, as ``uploads:*.tmp`` does.
+        include: the host paths to back up, as ``/PATH`` or ``NODE:/PATH``. Adding a path needs permission
+            ``nodes:update``. A request without this field keeps the current paths.
         images: false leaves out registry images and local images. A request without this field keeps its value.
         max_freeze: how long the stack's containers may be frozen, so that all volumes are captured at one instant.
         from_file: whether the compose file declares these settings, so that a deploy without them resets them.

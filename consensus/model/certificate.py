@@ -90,7 +90,7 @@ class FailedOrder(Struct, frozen=True, kw_only=True):
     """The most recent failure to obtain a certificate.
 
     Attributes:
-        reason: the error message; the ACME server's own if it rejected the order.
+        reason: the error message; it comes from the ACME server if that rejected the order.
         attempts: the number of consecutive failures.
         retry_at_s: when the leader tries again.
     """

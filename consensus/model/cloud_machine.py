@@ -85,7 +85,8 @@ class CloudMachine(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A cloud machine. The row is stored before the create request is sent to the provider.
 
     Attributes:
-        operation: a marker set on the machine at the provider, so that it can be found if the response is lost.
+        operation: a unique marker set on the machine at the provider, so that the machine can be found if the response
+            is lost.
         pool: the node pool that the machine belongs to.
         joining: None for a machine that does not become a node.
         node_id: the node that joined with the machine's token.

@@ -54,12 +54,13 @@ class CaRotation(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The identity and secrets of the cluster. Times are Unix time.
 
-    `*_encrypt_value` values are NaCl boxes, encrypted with the member key. That key is on the disk of each member, and
-    never in the replicated state.
+    The fields whose names end in "sealed" are NaCl boxes, encrypted with the member key. That key is on the disk of
+    each member, and never in the replicated state.
 
     Attributes:
         epoch: changes when the cluster is restored from a backup, so that older event IDs can be recognised.
-        previous_token_key_sealed: still verifies tokens until `previous_token_key_until_s`.
+        previous_token_key_sealed: the previous token key, which still verifies tokens until
+            `previous_token_key_until_s`.
         token_key_since_s: when the current token key was introduced; 0 if it is the cluster's first.
         feature_level: the level that all nodes support (consensus/log/features.py).
         earlier_ids: the clusters from whose backups this one was restored. Machines may still have their volumes.

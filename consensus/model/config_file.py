@@ -13,7 +13,11 @@ class ConfigFile(Versioned, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ConfigVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A version of a config file. `id` and `author_rights`: see `SecretVersion`."""
+    """A version of a config file.
+
+    `id` combines the file's key and the version number. `author_rights` is the permission level of the user who wrote
+    the version; see `SecretVersion`.
+    """
 
     id: str
     number: int

@@ -126,9 +126,10 @@ class Undo(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         cause: a description of the operation, such as "the rollback to snapshot monday".
         index: the operation's Raft log index. `volume undo` uses the copy with the highest index, and never one with 0.
-        expires: whether the copy is deleted after `volumes.undo_s`. A copy that nobody could inspect does not expire.
-        is_sync: whether the operation was a deploy of a folder. These are frequent, so their copies evict only each
-            other.
+        expires: whether the copy is deleted after `volumes.undo_s`. A copy whose data no user had a chance to inspect
+            does not expire.
+        is_sync: whether the operation synchronized a project folder into the volume during a deploy. Such syncs are
+            frequent, so their undo copies evict only other sync copies.
         is_partial: whether the copy has only the files that the operation changed. It never becomes a volume's data.
     """
 
@@ -166,7 +167,8 @@ class FailoverBase(Struct, frozen=True, kw_only=True, omit_defaults=True):
         key, snapshot: identify the promoted snapshot among the former writer's replication rounds.
         line: the `LiveCopy.line` of the volume after the failover.
         databases: the data directories of the databases that lost no acknowledged commit. They are not compared.
-        kept_responses: whether the replica had every write that a durable response acknowledged; from feature level 7.
+        kept_responses: whether the promoted mirror had every write that was acknowledged on a route with
+            `durable_responses`; from feature level 7.
     """
 
     key: str

@@ -112,7 +112,8 @@ class MajorUpgrade(Struct, frozen=True, kw_only=True, omit_defaults=True):
         was_running: whether the app starts again at the end.
         message: the result, or the reason for the failure.
         warnings: what the upgrade drops or could not check; set once the check has passed.
-        is_rehearsed: whether a trial with the same image and spec has just passed, so that the check loads no rows.
+        is_rehearsed: whether a dry run with the same image and spec has just passed, so that the check skips loading
+            the table rows.
         revision: the app's revision when the upgrade began.
         start: the information needed in the stage `starting`.
         waits: the step that is waiting for another operation, during the stage `checking`; from feature level 7.

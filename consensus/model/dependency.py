@@ -15,9 +15,9 @@ class Dependency(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, 
 
     Attributes:
         app: the app's name.
-        condition: the state that all of its replicas, or `min_available`, must reach. ``completed`` requires exit code
-            0.
-        restart: restarts this app after the other is updated or manually restarted.
+        condition: the state that the app's replicas must reach: all of them, or as many as its `min_available`.
+            ``completed`` requires exit code 0.
+        restart: restarts this app after the dependency is updated or manually restarted.
     """
 
     app: Reference

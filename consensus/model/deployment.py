@@ -106,7 +106,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
         step: the current step, from 1; 0 before the first step and during the `pre` hook.
         steps: the number of steps, which stays the same if the app is scaled meanwhile.
         step_at_s: when the current step or the rollback began.
-        approved_step: the last step that a user promoted.
+        approved_step: the last step that a user approved by promoting the deployment.
         promoted: whether the new spec has become the app's current spec.
         forgiven: the number of failing replicas that a user accepted by promoting the deployment.
         hook_runs: the runs of the hooks that have started.
@@ -116,8 +116,8 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
         reason: why the leader created the deployment; "" if a user did.
         data_versions: the newest versions of the app's secrets and configs when the deployment began, as in `App`.
         stopped_at_s: when a replaced replica last finished stopping; 0 if none has, and below feature level 6.
-        serving_at_rollback: by revision, the replicas that were receiving requests when the rollback began. They cap
-            the share of the revisions being rolled back. Empty below feature level 8.
+        serving_at_rollback: by revision, the replicas that were receiving requests when the rollback began. These
+            counts cap the share of requests that goes to the revisions being rolled back. Empty below feature level 8.
     """
 
     id: str

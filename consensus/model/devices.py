@@ -21,7 +21,7 @@ MAX_DEVICES = 1024
 GpuCount = Annotated[int, Meta(ge=1, le=MAX_DEVICES)] | Literal["all"]
 Vendor = Annotated[str, Meta(pattern=r"^[a-z]([a-z0-9._-]*[a-z0-9])?\.[a-z]+$", max_length=253)]
 Offer = Mapping[str, Sequence[str]]
-"""The devices that a node offers: maps each CDI name to its individual devices (units)."""
+"""The devices that a node offers: maps each CDI name to the individual devices that the name stands for."""
 _NAME = re.compile(r"[A-Za-z][\w.-]{0,252}/[A-Za-z][\w.-]{0,62}=[A-Za-z0-9][\w.:-]{0,252}", re.ASCII)
 _PREFERRED = (NVIDIA, "amd.com")
 """The GPU vendors that Docker prefers, in order."""

@@ -11,8 +11,8 @@ class Trouble(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         app: the key of the route's app.
         reason: the observation, such as ``37 of 40 requests got a status 5xx``.
-        is_lasting: whether the problem has lasted long enough to report to users. Until then, it only prevents
-            `deployments` from completing.
+        is_lasting: whether the problem has lasted long enough to report to users. Until then, the problem only keeps
+            the deployments listed below from completing.
         deployments: the IDs of the deployments whose new replicas had just replaced working ones when the problem
             began.
     """
@@ -35,7 +35,11 @@ class DomainHealth(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DomainReport(Struct, frozen=True, omit_defaults=True):
-    """One node's contribution to a `DomainHealth`. If `answers` is false and there are no `troubles`, it is empty."""
+    """One node's contribution to a `DomainHealth`.
+
+    `answers` is true if the node serves the domain. With `answers` false and no `troubles`, the node has nothing to
+    report.
+    """
 
     domain: str
     answers: bool = False

@@ -24,8 +24,8 @@ class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     Each field is a separate cluster setting, and its description is shown to users.
 
-    `acme_directory` is empty by default, which means Let's Encrypt. Empty differs from an explicit URL: an explicitly
-    configured server is also asked for names that no public CA would sign.
+    `acme_directory` is empty by default, which means Let's Encrypt. Certificates for names that no public CA would sign
+    are requested only if a server is configured explicitly.
     """
 
     email: Annotated[

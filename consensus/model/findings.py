@@ -27,8 +27,8 @@ class FindingKind(enum.StrEnum):
 
     Attributes:
         CLOSED_PORT: nothing listens on an expected port, and the program is not known to listen on another one.
-        SLOW_START: the expected port is still closed, and the node has checked which ports the program listens on so
-            far.
+        SLOW_START: the expected port is still closed while the program starts; the node has inspected its listening
+            ports.
         WRONG_PORT: the program has started, but listens elsewhere.
         INFERRED_PORT: the replica waits, for a limited time, for a port that it declares or has listened on before.
         CRASH_LOOP: the container keeps crashing, although it is running at the moment.

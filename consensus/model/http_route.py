@@ -168,7 +168,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     @property
     def login_groups(self) -> tuple[str, ...]:
-        """The user groups allowed by the cluster's built-in login. Empty if the route does not use that login."""
+        """The user groups allowed by the cluster's built-in login page. Empty if the route does not use that login."""
         return () if self.login is None else self.login.groups
 
     @property

@@ -127,10 +127,10 @@ class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
         next_number: the number of the next run.
         scheduled_until_s: the latest scheduled time whose run was started or skipped, in Unix seconds.
         skipped: the reason why a run was most recently skipped.
-        confined: whether the job was written by a user who is limited to some namespaces. The process engine then runs
-            the job only on nodes that trust its namespace.
-        released_for: the fingerprint of the latest version of the job's containers for which `depends_on` was
-            satisfied.
+        confined: whether the job was written by a user who is limited to some namespaces. The process engine (which
+            runs tasks as plain host processes) then runs the job only on nodes that trust its namespace.
+        released_for: a hash of the latest container spec that was allowed to run because the apps in `depends_on` were
+            up.
         is_paused: whether `suspended` was set by a suspend request rather than by a submitted spec. If so, starting the
             job's stack resumes the job.
     """

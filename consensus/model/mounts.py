@@ -128,8 +128,8 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             replaces the file, ``signal`` also sends `signal`, and ``none`` waits for the next deploy.
         signal: the signal to send with `on_change: signal`.
         pinned: the version chosen at deploy time if `version` is not set. Only the cluster sets this field.
-        skipped: the newest version at the time of a rollback, which sets it together with `version`. Any later version
-            replaces `version`.
+        skipped: the version that a rollback moved away from. The rollback also sets `version`, which applies until a
+            version newer than `skipped` exists.
     """
 
     name: Reference

@@ -121,7 +121,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         boot_id: identifies the current run of the daemon, so that the leader can distinguish a restart from a pause.
         drained_tasks: the number of tasks when the drain began.
-        interrupted: maps each app that an operation was changing when maintenance began to its deployment id, or "".
+        interrupted: the apps that were being changed when maintenance began, each with its deployment id or "".
             Replicas of these apps may still start on this node; see `consensus.queries.nodes.resumption`.
         subnet: the node's IPv4 subnet of the overlay network. `subnet6` is the IPv6 subnet.
         overlay: the status of the overlay network on this node; None until the current run of the daemon has reported
@@ -129,7 +129,8 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         taken_ports: published ports that another program is using on this node.
         host_paths: maps each host path that containers mount to whether it exists on this node. At most MAX_HOST_PATHS
             paths are tracked; any others are unknown.
-        devices: maps the CDI name of each device to the device units that it represents; see `consensus.model.devices`.
+        devices: maps the CDI name of each device to the individual devices that the name stands for; see
+            `consensus.model.devices`.
         holdings: the devices allocated to tasks on this node, by task id. Entries for tasks that no longer exist are
             ignored.
         conditions: the problems that the daemon last reported, at most one of each kind.
@@ -179,9 +180,9 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.labels.get(TENANT_LABEL) or self.facts.labels.get(TENANT_LABEL)
 
     def belongs_to(self, tenant: str | None) -> bool:
-        """Return whether the node is in the set of nodes for `tenant`; see `State.find_node_tenant`.
+        """Return whether the node is dedicated to `tenant`; see `State.find_node_tenant`.
 
-        None matches every node, and "" matches the nodes that are not dedicated to a tenant.
+        A `tenant` of None matches every node, and "" matches the nodes that are not dedicated to a tenant.
         """
         return tenant is None or (self.tenant or "") == tenant
 

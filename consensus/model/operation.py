@@ -69,7 +69,7 @@ class Operation(Struct, frozen=True, kw_only=True, omit_defaults=True):
         title: a description for messages, such as ``the restore of volume data``.
         stack: the affected stack, or "". `volume` is the key of the volume whose data the operation replaces, or "".
         node_id: the node to which the data is written.
-        driver: the node that runs the operation. `boot_id` identifies the run of its daemon.
+        driver: the node that runs the operation. `boot_id` identifies that node's daemon process.
     """
 
     id: str

@@ -16,7 +16,8 @@ ONCE_TTL_S = 24 * 3600.0
 class Once(Struct, frozen=True, omit_defaults=True):
     """A client's Idempotency-Key, and a fingerprint of the request that carried it.
 
-    `context` holds the data that the API needs to rebuild the response, encrypted with the cluster's member key.
+    `context` holds the data that the API needs to rebuild the response, encrypted with the key that all cluster members
+    share.
     """
 
     key: str
@@ -90,7 +91,7 @@ class StoredResponse(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The stored response to a request with an Idempotency-Key, or a claim that the request is in progress.
 
     Attributes:
-        sealed: the request's context and response, encrypted with the cluster's member key.
+        sealed: the request's context and response, encrypted with the key that all cluster members share.
         node_id: together with `boot_id`, identifies the daemon that is running the request; "" once there is a
             response.
     """

@@ -34,9 +34,9 @@ class Person(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A user on whose behalf an object acts.
 
     Attributes:
-        key_id: the API key that limits the user's permissions, or "". Only stacks deployed from git have one, because
-            only their runs can do more than the key was originally checked for. Other objects, such as backups, must
-            keep working when a key is rotated.
+        key_id: the API key that limits the user's permissions, or "". Only stacks deployed from git record a key,
+            because a later commit can request more than the key was checked for at setup. Other objects, such as
+            backups, must keep working when a key is rotated.
     """
 
     user_id: str
@@ -48,8 +48,8 @@ class NodePower(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         by: the user who made the grant and must still hold these privileges; None if that user was deleted.
-        provisional: whether the grant was made implicitly when a pipeline was created. Such a grant ends with the first
-            deploy that succeeds without it, or the first edit by a user who lacks the privileges.
+        provisional: whether the grant was made implicitly when a pipeline was created. Such a grant ends when a deploy
+            succeeds without needing the privileges, or when a user who lacks them edits the pipeline.
     """
 
     by: Person | None

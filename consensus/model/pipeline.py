@@ -290,13 +290,15 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         deliveries: the ids of the latest requests to the webhook.
         scheduled_until_s: the latest scheduled time that started a run, in Unix seconds.
         newest: the newest commit on the branch, or the newest tag, for which a run was started.
-        author_rights: the lowest permission level among the users who have written the spec since it got its owner.
+        author_rights: the lowest permission level among the users who have written the spec since the pipeline's owner
+            was set.
         pinned_host_key: the key that the SSH server presented at the first connection.
         owner: the owner of a stack's pipeline. From feature level 5 on, the `Ownership` row takes precedence.
         preview_of: set if the pipeline deploys a pull request's preview. Its spec then tracks the original stack's
             spec.
         deployed: the commit that a stack's pipeline last deployed successfully.
-        installed: the commit of a later rollback, restore or other deploy. The hash is "" if that deploy had no commit.
+        installed: the commit of a rollback, restore or other deploy that came after `deployed`. The hash is "" if that
+            deploy had no commit.
         seen_at_s: when a poll last read the repository, in Unix seconds and accurate to a few minutes; 0 if never.
         poll_error: why the latest polls failed; "" if they succeeded.
         read_paths: the paths outside the stack's folder that its deploys have read; ``.`` means the whole repository.

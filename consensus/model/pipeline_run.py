@@ -84,7 +84,7 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
         commit: the commit being built, fixed by the first attempt.
         message: why the run failed, or what it is waiting for.
         position: the run's `HistoryPosition` in its stack's history, if the run ended without submitting a deploy.
-        deployed_by: the later deploy that got the run's commit running after the run failed or was cancelled; 0 if
+        deployed_by: for a failed or cancelled run, the number of a later deploy that installed the same commit; 0 if
             none.
     """
 

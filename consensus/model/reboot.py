@@ -17,12 +17,13 @@ class RebootStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The progress of one node's reboot. `since_s` is the Unix time at which the current stage began.
 
     Attributes:
-        was_in_maintenance: together with `was_draining`, the availability to restore after the reboot.
+        was_in_maintenance: whether the node was in maintenance mode before. This and `was_draining` are restored after
+            the reboot.
         replicas: for each app with a replica on the node, how many replicas were serving before the drain.
         copies: for each volume with data on the node, how many complete copies it had before the drain, not counting
             the writer's.
         addresses: the floating addresses that the node was eligible to hold before the drain.
-        boot: the id of the machine's boot that should end. The machine ignores reboot requests for any other boot.
+        boot: the machine's boot id before the reboot. The machine ignores a reboot request if its boot id differs.
         remaining: the `started_at_s` of each task that stayed on the node. Until that time changes, the task's status
             is from before the reboot. `restart_count` cannot be used for this, because a reboot does not change it.
     """

@@ -21,7 +21,7 @@ OBJECT_NAME = r"[A-Za-z0-9][A-Za-z0-9._:+-]{0,199}"
 SNAPSHOT_PREFIX = "restic/"
 """The name prefix of data that is stored as a restic snapshot.
 
-Version 0.6.0 rejects a manifest with such a name, and therefore prunes nothing.
+Version 0.6.0 rejects a manifest with such a name, and therefore deletes no old backups.
 """
 _DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _MAX_LISTED_POINTS = 5
@@ -117,7 +117,7 @@ class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         dump, app: the database preset and the app that made the dump; "" if `data` holds the volume's files.
-        node, line: the node on which the data was read, and the data's `LiveCopy.line`.
+        node, line: the node on which the data was read, and the ID of the data's history (`LiveCopy.line`).
         architecture: that node's CPU architecture; "" if it was not recorded.
         sync_base: for a project folder, the baseline that the next deploy uses to distinguish its own edits from edits
             made by containers.
@@ -148,7 +148,7 @@ class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class SavedImage(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A container image that is stored in a recovery point.
 
-    Version 0.6.0 rejects a manifest that contains one, and therefore prunes nothing.
+    Version 0.6.0 rejects a manifest that contains such an image, and therefore deletes no old backups.
 
     Attributes:
         name: the name used in the stack's specs, with the digest if they pin one.
@@ -263,7 +263,7 @@ def parse_id_time(point_id: str) -> float:
 def sort_points(points: Iterable[RecoveryPoint]) -> list[RecoveryPoint]:
     """Sort recovery points newest first.
 
-    A point never ranks as newer than its successor in sequence, even if its clock was wrong.
+    A point never ranks as newer than a point that the same cluster wrote later, even if the clock was wrong.
     """
     limits_s: dict[tuple[str, str], float] = {}
     ranked = []

@@ -68,8 +68,8 @@ class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The progress of restoring one volume. `name` is the volume's name without its namespace.
 
     Attributes:
-        source: where the data comes from: the recovery point's archive or dump, the local volume `origin`, the kept
-            copy `origin`, or nowhere for an empty volume.
+        source: where the data comes from: the recovery point's archive or dump, the local volume `origin`, the retained
+            older copy `origin`, or nowhere for an empty volume.
         app: the database that loads the dump, or whose WAL is replayed.
         replays_wal: whether a database also gets the commits that were archived after the recovery point.
         node_id: the destination node; "" until the leader has chosen one.
@@ -143,7 +143,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         lacks_data: whether the stack has no data to run on. If so, it stays stopped even if the restore fails.
         spared: the apps and jobs in the namespace that the restore does not touch. They keep running.
         loaders: the apps that run while dumps are loaded.
-        created: the apps and jobs that the swap created. They become the `removes` of an undo.
+        created: the apps and jobs that the swap created. Undoing this restore deletes them.
         is_automatic: whether this is the automatic undo of a restore whose dump failed to load.
         has_stopped: whether the restore has stopped the stack; set from feature level 7 on.
         is_swapping: true only while the swap's log entry is being applied.
@@ -155,7 +155,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         position: the restore's position in the stack's history.
         completed: the one-shot services that are not run again when the services start; see `StackContents`.
         paths: the host paths that the user explicitly asked to restore.
-        has_only_paths: whether the restore replaces only host paths. The same then applies to its undo.
+        has_only_paths: whether the restore, and therefore also its undo, replaces only host paths.
     """
 
     stack: str

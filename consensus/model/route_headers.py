@@ -15,8 +15,9 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
 _CONTROL = re.compile(r"[\0-\x1f\x7f]")
 _WORD = re.compile(r"[!-+\--~]{1,300}")
 _MAX_BYTES = 16_000
-"""The total size limit for one message's configured headers, which must fit in a proxy buffer along with the message's
-own.
+"""The total size limit for the headers that a route adds to one request or response.
+
+The added headers and the original headers must together fit in a proxy buffer.
 """
 _MAX_COUNT = 100
 _Values = Annotated[dict[str, str], Meta(max_length=_MAX_COUNT)]

@@ -17,7 +17,7 @@ class RouteLogin(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, 
     """The authentication that a route requires.
 
     Attributes:
-        groups: the groups whose members have access. They log in at ``domains.api``.
+        groups: the groups whose members have access. They log in at the domain in the cluster setting ``domains.api``.
         forward: an auth server to use instead of the cluster's login.
     """
 

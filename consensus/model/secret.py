@@ -1,8 +1,9 @@
 """Stored secrets and their encrypted values.
 
 The node that receives a request encrypts ("seals") the value, so the Raft log and backups never contain plaintext.
-Values are encrypted with a data key. Data keys are encrypted with the member key, which is stored on each member's disk
-and never in the replicated state. `hivemind/credentials/secret_values.py` does the encryption and decryption.
+Values are encrypted with a data key. Data keys are encrypted with the member key, which all cluster members share and
+which is stored on each member's disk and never in the replicated state. `hivemind/credentials/secret_values.py` does
+the encryption and decryption.
 """
 
 from __future__ import annotations

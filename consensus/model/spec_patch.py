@@ -170,8 +170,8 @@ def apply_patch(container: C, entries: Iterable[FieldValue]) -> tuple[C, list[Pa
             unused += (each.path for each in own if each.value is not None)
     image = getattr(container, "image", "")
     if digest := changes.pop("image_digest", ""):
-        # Put the digest in the image name, so that it does not spread to the source or to other services with the same
-        # tag.
+        # Put the digest in the image name, so that the digest is not also applied to the stack's stored source or to
+        # other services with the same tag.
         changes["image"] = pinned(changes.get("image", image).partition("@")[0], digest)
     if changes.get("image", image) != image:
         changes = {"image_digest": "", "image_architectures": []} | changes

@@ -61,10 +61,10 @@ class StackCheckpoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         id: identifies the deploy, so that its failure cannot roll back a later deploy.
-        is_of_run: whether runs of the stack's pipeline created the checkpoint. Runs extend it until one succeeds and
-            deletes it, so it always leads back to the last good commit.
+        is_of_run: whether the stack's git pipeline created the checkpoint. Failed pipeline runs add to the checkpoint
+            and a successful run deletes it, so a rollback always returns to the last good commit.
         is_open: whether the deploy has deferred changes to its last stage.
-        earlier: the previous deploy's `before`, which becomes current again if this deploy fails and is rolled back.
+        earlier: the previous deploy's rollback target, which replaces `before` if this deploy fails and is rolled back.
         coming_ports: the ports of each app that takes over a domain or published port once it is healthy. Its replicas
             must be listening on these ports before the switch.
         failure: a later deploy that failed, kept until the next deploy.

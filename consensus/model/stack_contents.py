@@ -70,14 +70,14 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
         certificates: only uploaded certificates.
         services: the services that a user created or configured.
         images: the images that exist only in the cluster, including project folders, with the versions in use.
-        anonymous_volumes: by app and `slot_key`.
-        databases: by app.
+        anonymous_volumes: each replica's anonymous volumes, by app and `slot_key`.
+        databases: the recorded facts about each database's data, by app.
         stopped: for each stopped app, the number of replicas that starting it restores.
         finished: the apps outside of stacks that had run to completion.
         paused: the jobs that resume when the stack is started.
-        confined, guarded: the confined apps and jobs, and the guarded volumes. These restrictions are kept even if an
-            admin does the restore.
-        pages: by app and domain.
+        confined, guarded: the apps and jobs (`confined`) and volumes (`guarded`) that carry permission restrictions.
+            These restrictions are kept even if an admin does the restore.
+        pages: the error and maintenance pages, by app and domain.
         omitted: descriptions of anything else in the namespace, for a warning.
         deploy: the stack's current deploy; None in recovery points of version 0.6.0.
         completed: the one-shot services that a restore does not run, because the data may be newer than they are.

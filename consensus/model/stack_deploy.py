@@ -15,12 +15,12 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 KEPT_DEPLOYS = 10
 """A stack keeps this many of its newest deploys, and also this many of its newest successful code deploys."""
 POINT_FREEZE_S = 2.0
-"""How long nodes keep writers frozen for a `DeployPoint`.
+"""How long nodes keep containers frozen while the volume snapshots for a deploy (`DeployPoint`) are taken.
 
-If the point is completed within this time, all its snapshots are from the same instant.
+If all snapshots are taken within this time, they are from the same instant.
 """
 DeployMode = Literal["atomic", "immediate", "staged"]
-"""How a deploy's deferred changes are applied.
+"""How a deploy applies its deferred changes, which wait until the new services are healthy.
 
 With `atomic`, the cluster applies them. With `immediate`, there are none. With `staged`, the client applies them by
 sending `stage: last`. Only an atomic deploy is rolled back automatically.
@@ -154,10 +154,10 @@ class DeployFailure(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DeployPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A local recovery point taken during a deploy: snapshots of the pooled volumes, and the matching specs.
+    """A local recovery point taken during a deploy: snapshots of the volumes in storage pools, and the matching specs.
 
-    The deploy's first new container requests the point, and no new container starts until the point is closed. The
-    snapshots therefore include the writes made while images were pulled and old replicas were stopping.
+    The deploy's first new container requests the point, and no new container starts until the snapshots are taken or
+    given up. The snapshots therefore include the writes made while images were pulled and old replicas were stopping.
 
     Attributes:
         replaced: the previous versions of the objects that the deploy changes; None for objects that it creates.
@@ -194,8 +194,8 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         overridden: the apps and jobs that a user updated or deleted during the deploy. They are left alone.
         rollback_changes: None until the rollback has been submitted.
         message: why the deploy failed.
-        continues: the deploy that moved away from the last working version, if the stack has had no working version
-            since; otherwise 0.
+        continues: if no deploy has produced a working version since the last good one, the number of the first of these
+            attempts; otherwise 0.
         follows_restore: the restore that was in progress when the deploy was queued, and which therefore does not
             supersede it; otherwise 0.
         point: the local recovery point; None if the deploy changes no code or the stack has no pooled volumes.

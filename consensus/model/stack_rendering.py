@@ -32,8 +32,8 @@ class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
         volume_policies: the volume policies that the files request, by volume name.
         variables: the stack variables that were used to read the files. Secret variables appear as references.
         revealed: the values of secret variables that appear in the specs, in fields that do not support references.
-        frozen: the references that replaced values found by text search. They are never updated when a variable
-            changes.
+        frozen: the secret references that were inserted by searching the specs for a secret's value. They are never
+            updated when a variable changes.
         deferred: other variables that have since changed, and take effect only when the files are deployed again.
         has_files: whether the stack's stored files match this source, so that they can be read again.
     """

@@ -1,7 +1,8 @@
 """Stack settings: overrides that users set outside a stack's files, and that every deploy merges in.
 
 The settings are stored as a single secret in the stack's namespace, so they are encrypted, versioned, backed up, and
-limited to their author's permissions. A deploy records the version that it used in `ReplacedObjects.settings_version`.
+applied with no more than their author's permissions. A deploy records the version that it used in
+`ReplacedObjects.settings_version`.
 """
 
 from __future__ import annotations
@@ -156,7 +157,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         shared_variables: the variables read from `variables_secret`. Not stored.
         unreadable: the errors from reading the referenced secrets, by field path. Not stored.
         has_all_variables: false in the 0.7.0 format, which kept some of a git stack's variables in its pipeline.
-        git_import: the missing variables for versions stored in that format.
+        git_import: the variables taken from the pipeline, for settings versions stored in the 0.7.0 format.
         hidden: the overridden file values by service, computed on each render. Stored only for version 0.7.0 and to
             import its deploys.
         first_git_variables: a git stack's variables at the time it first got settings. Earlier deploys refer to no
@@ -199,7 +200,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def secret_variables(self) -> list[tuple[str, str]]:
         """The (name, value) pairs that no API response may reveal, including overridden variables."""
         own = [(name, each.value) for name, each in self.variables.items() if each.is_secret]
-        # The first value for a name gets its reference.
+        # The first value listed for a name gets the reference name without a numeric suffix.
         shared = sorted(self.shared_variables.items(), key=lambda each: each[0] in self.variables)
         return [*own, *shared]
 

@@ -46,8 +46,8 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
         current: None until a deploy has succeeded. Only the state machine sets it, in the log entry that decides a
             result.
         baseline: the stack's objects, including manual changes, from before a running or failed deploy; otherwise None.
-        started: during such a deploy, the revision of each service whose migrations had already finished. Its replicas
-            do not wait for newer migrations.
+        started: during a running or failed deploy, the revision of each service whose migrations had already finished.
+            That service's replicas do not wait for newer migrations.
         completed: the revision of each one-shot service that has succeeded, even if its container is gone or is running
             again.
         rendering: the newest source that no rollback or restore has replaced, and the rendered spec that each service

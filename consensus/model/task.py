@@ -212,8 +212,8 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         run: the id of the run that this task is an attempt of; "" for a replica. An attempt starts only once, and stays
             on its node until the run is deleted.
         bound_to: the only node on which the task may run; "" for any node.
-        waits_for: why the task has no node although one fits, or why its container has not been started although it is
-            ready. `placement_message` or `status.message` has the same information as text.
+        waits_for: what delays the task's scheduling although a node fits, or delays the start of its prepared
+            container. `placement_message` or `status.message` has the same information as text.
         containers: the statuses of the init containers and sidecars, by name. `status` is the main container's status.
             The network container `NETWORK_HOLDER` is included while `status` does not have the replica's address.
     """
@@ -236,7 +236,10 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     first_served_at_s: float | None = None
 
     def as_endpoint(self, service: str) -> Task:
-        """Return the task with only the health result of `service`, ignoring other services. "" is the app's own."""
+        """Return a copy of the task whose service health is only the check result for `service`.
+
+        The results of other services are dropped. "" stands for the app's default service.
+        """
         results = self.status.health_by_service
         if not results or results.keys() == {service}:
             return self

@@ -22,8 +22,9 @@ from consensus.model.quantity import Duration, duration_s, parse_problems
 MAX_COPIES = 9
 MAX_LOSS_LIMIT_S = 365 * 86400.0
 SYNC_INTERVAL_S = 2.0
-"""The default and minimum interval between rounds. All groups start rounds at multiples of it, so they share
-commits.
+"""The default and minimum interval between replication rounds.
+
+All volume groups start their rounds at multiples of this interval, so that they share file system commits.
 """
 LEASE_S = 10.0
 """How long a fenced group's containers may pass traffic after their node requested a lease from the leader."""
@@ -46,7 +47,7 @@ class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         copies: the number of nodes that hold the data, including the writer.
         pooled: whether the data belongs in the btrfs storage pool even if it has no other copies.
         max_loss_s: the maximum lag at which a copy is promoted automatically.
-        sync_interval_s: the interval between rounds. Half of `max_loss_s` is reserved for the transfer.
+        sync_interval_s: the interval between replication rounds. Half of `max_loss_s` is reserved for the transfer.
         auto_copies: whether Hivemind chose `copies`. If so, the leader adds a copy once the cluster is large enough.
         growth_problem: why the leader has not added that copy.
     """
@@ -167,7 +168,8 @@ class StoragePoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Mirror(Struct, frozen=True, omit_defaults=True):
     """A node that holds a read-only copy of a volume group.
 
-    `current` is whether the node has received a complete round in the group's epoch. It implies nothing about the lag.
+    `current` is whether the node has received a complete set of snapshots since the group's writer, volumes or fence
+    last changed. It implies nothing about the lag.
     """
 
     node_id: str
@@ -233,7 +235,8 @@ class Promotion(Struct, frozen=True, kw_only=True):
         data_at_s: the time up to which the promoted copy had the data, by the old writer's clock.
         lag_s: how far the copy was behind at the last contact with the writer. If the writer's machine died, no more
             than this was lost.
-        most_lost_s: the lag at the end of the lease. A writer that was only partitioned may have served until then.
+        most_lost_s: the upper bound on lost data: the lag when the writer's lease expired. A writer that was only
+            partitioned may have served until then.
     """
 
     former: str
@@ -253,18 +256,18 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
         fence: `wanted` when the leader has requested the fence, and `armed` once the writer has confirmed that its
             kernel enforces the lease. Only an armed group fails over automatically.
         unfenced: why the fence is off or cannot be armed.
-        lossless_databases: the apps that lost no acknowledged commit in `promotion`. The times in `promotion` then
-            apply only to other files.
+        lossless_databases: the database apps that lost no acknowledged commit in the last failover (`promotion`). The
+            times in `promotion` then apply only to other files.
         long_lease_s: the lease duration while the writer's daemon restarts; otherwise 0.
         extended_at: the log index at which `long_lease_s` was set.
         lag_bounds: for each mirror, an upper bound in seconds on its lag at every lease renewal. This lets a later
             leader know that the time without leases was not replication lag.
         no_room: why the apps could not start on any other node; "" if they could.
-        former_addresses: the addresses of the replicas that `promotion` left behind, whose clients may still be
+        former_addresses: the addresses of the old writer's containers at the last failover. Their clients may still be
             waiting.
         in_sync: the in-sync mirrors, as last recorded by the writer. With durable responses, only these are promoted
             automatically.
-        kept_responses: whether `promotion` kept every write that a durable response had acknowledged.
+        kept_responses: whether the last failover kept every write acknowledged by a route with `durable_responses`.
     """
 
     id: str
@@ -316,7 +319,9 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DiscardedMirror(Struct, frozen=True, kw_only=True):
-    """A request for a node to delete all its snapshots under `key`. The row is kept until the node has done so."""
+    """A request for a node to delete its mirror snapshots of the volume data named `key`. The row is kept until the
+    node has done so.
+    """
 
     id: str
     key: str

@@ -28,7 +28,7 @@ change.
 
 
 def find_future_s(state: State, now_s: float) -> list[float]:
-    """Return the timestamps of all past events and wait starts that lie in the future. Scans all rows."""
+    """Return the stored timestamps that should be in the past but lie in the future. Scans all rows."""
     command = RewindTimes(after_s=now_s + AHEAD_S, to_s=now_s)
     return [at_s for _, row in list_rows(state) for at_s in list_future_s(row, command)]
 
@@ -39,7 +39,8 @@ def restart_waits(row: Struct, command: RewindWaits) -> Any:
     def correct(owner: Struct, use: Use, at_s: float) -> float:
         if not command.after_s < at_s < math.inf:
             return at_s
-        # A preview's wait is its lifetime, after which its volumes are deleted, so it is not reset.
+        # For a preview environment, this timestamp starts its lifetime, after which its volumes are deleted. It is
+        # therefore not reset.
         if use is Use.WAIT and not isinstance(owner, Preview):
             return command.to_s
         if use is Use.DEADLINE and isinstance(owner, Cluster) and owner.token_key_since_s > command.after_s:

@@ -1,7 +1,8 @@
 """Finds the root cause of a failed deploy or build, the services that it blocked, and the alerts that it caused.
 
-A deploy stores one failure for each service, also for those that only waited for a failed migration. The root cause is
-derived from these rows when they are read, so it is also known for deploys of earlier versions. All functions are pure.
+A deploy stores one failure for each service, including services that only waited for a failed migration. The root cause
+is derived from these rows when they are read, so it is also known for deploys of earlier versions. All functions are
+pure.
 """
 
 from __future__ import annotations
@@ -75,7 +76,7 @@ class RootCause(Struct, frozen=True, kw_only=True):
 def find_unresolved_failure(state: State, stack: str) -> Entry | None:
     """Return the history entry of the stack's latest deploy or build if it failed.
 
-    Return None if it did not fail, or while another one is in progress.
+    Return None if the latest one did not fail, or while another deploy or build is in progress.
     """
     entries = list_entries(state, stack)
     if not entries or (entries[-1].position is None and not _is_rolling_back(entries)):
@@ -115,7 +116,7 @@ def _explain_run(run: PipelineRun) -> RootCause:
 
 def _explain_deploy(state: State, row: StackDeploy) -> RootCause:
     facts, advice, *_ = *_ADVICE.split(row.message, maxsplit=1), ""
-    # The message begins with the deploy's own failures. Those of its rollback are appended to the same list.
+    # The message begins with the deploy's own failures. The failures of its rollback are appended to the same list.
     own, details = list[DeployFailure](), facts
     for each in row.failures:
         if not details.startswith(each.message):

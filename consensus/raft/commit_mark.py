@@ -1,9 +1,9 @@
 """The commit mark: a small file that persists the index and term of the last known committed entry.
 
-Raft does not require it, because a node learns the commit index from the leader. It lets a restarted node that finds no
-leader apply its log up to that entry. The file may be stale, missing or corrupt; then fewer entries are applied until
-there is a leader. Because it includes the term, it is honoured only if the log contains exactly that entry, and
-therefore all earlier committed entries (Raft paper, section 5.3).
+Raft does not require this file, because a node learns the commit index from the leader. It lets a restarted node that
+finds no leader apply its log up to that entry. The file may be stale, missing or corrupt; then fewer entries are
+applied until there is a leader. Because it includes the term, it is honoured only if the log contains exactly that
+entry, and therefore all earlier committed entries (Raft paper, section 5.3).
 """
 
 from __future__ import annotations

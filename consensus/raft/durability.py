@@ -1,4 +1,4 @@
-"""Group commit for the Raft log: messages that promise durability wait for the fdatasync that backs them.
+"""Group commit for the Raft log: a message that relies on a write waits until that write is synced.
 
 Stock PySyncObj responds first and never syncs. Here an append acknowledgement, a vote or a vote request waits in `hold`
 until a flush has covered it. One fdatasync runs at a time, in a thread, and covers all changes queued during the

@@ -1,7 +1,7 @@
 """Atomic, crash-safe file replacement, with checksums that detect corruption.
 
-A *sealed* file has a checksum header: `magic (8) | length (8) | crc32 (4) | payload`. A file is replaced by writing a
-new file, then fsync, rename, and fsync of the directory (as in Pillai et al., "All File Systems Are Not Created Equal",
+A checksummed file has this layout: `magic (8) | length (8) | crc32 (4) | payload`. A file is replaced by writing a new
+file, then fsync, rename, and fsync of the directory (as in Pillai et al., "All File Systems Are Not Created Equal",
 OSDI 2014).
 """
 
@@ -85,7 +85,7 @@ def rename_durably(source: Path, path: Path) -> None:
 
 
 def read_sealed(path: Path, magic: bytes) -> memoryview:
-    """Read a sealed file, verify its checksum, and return the payload.
+    """Read a checksummed file, verify its checksum, and return the payload.
 
     Raises:
         FileNotFoundError: the file is missing.

@@ -20,7 +20,10 @@ FlushResult = tuple[Flush, BaseException | None]
 
 
 class FlushThread:
-    """Runs flushes sequentially. After each, calls `ended(flush, error)`, which must not raise, in the loop."""
+    """Runs log flushes one at a time in a dedicated thread.
+
+    After each flush, `ended(flush, error)` is called in the event loop. That callback must not raise.
+    """
 
     def __init__(self, ended: Callable[[Flush, BaseException | None], None]) -> None:
         self._ended = ended

@@ -32,11 +32,14 @@ class FollowerProgress:
         log.
         """
         self.answered = 0
-        """The newest exchange with a response, which shows that the follower accepted this leader after its send."""
-        self.matched_after = 0
-        """The newest exchange sent by the time of the last successful append.
+        """The number of the newest exchange that got a response.
 
-        Later exchanges are based on the follower's log as of that success.
+        The response shows that the follower still accepted this leader after the exchange was sent.
+        """
+        self.matched_after = 0
+        """The number of the newest exchange that had been sent when an append last succeeded.
+
+        Later exchanges are based on the follower's log as it was after that append.
         """
         self.heard_s = now_s
         """When the follower last responded."""

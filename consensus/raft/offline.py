@@ -23,8 +23,8 @@ from .votes import Votes, load_votes, save_votes
 _RECOVERY_TERM_JUMP = 1000
 """How far a forced recovery advances the term.
 
-Old voters that were merely partitioned keep holding elections. With a higher term they would stop the recovered node,
-and with an equal term their entries would be mistaken for its own.
+Old voters that were merely partitioned keep holding elections. If they reached a higher term, they would stop the
+recovered node. If they reached the same term, their entries would be mistaken for the recovered node's.
 """
 
 
@@ -98,7 +98,7 @@ def make_sole_voter(data_dir: Path) -> Inspection:
 
     Use this only if the quorum is lost permanently. The cluster keeps all entries in this node's log, even uncommitted
     ones, and loses those that only other nodes had. No other node may ever run again with its old files, because the
-    old voters could elect it. Raises the same errors as `inspect`.
+    old voters could elect that node as a second leader. Raises the same errors as `inspect`.
     """
     storage = _open(data_dir)
     try:
@@ -118,7 +118,7 @@ def make_sole_voter(data_dir: Path) -> Inspection:
 
 
 class StoppedLog:
-    """A stopped node's locked Raft files, opened for repair. After one modification, they must be closed.
+    """A stopped node's locked Raft files, opened for repair. Close them after making one modification.
 
     Attributes:
         snapshot: the snapshot, or None if there is none.

@@ -134,7 +134,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
             self._onReadonlyNodeConnected(node)
 
     def hint(self, voters: set[str]) -> None:
-        """Keep links to these nodes too, because they may know the leader."""
+        """Keep links to the nodes in `voters` too, because they may know the leader."""
         for node_id in voters - self._hints - {self._raft.node_id}:
             if node_id not in self._voters and node_id not in self._guests:
                 self._links.connect(node_id)

@@ -12,7 +12,7 @@ restoring.py      converts a backup's state into the initial state of a new clus
 row_encoding.py   a row encoding that stays stable when the row's struct gains fields
 snapshot.py       the snapshot format of the state machine
 state_machine.py  the state machine, which applies the log's entries
-operation_lock.py  registers an operation of this daemon, and waits for its lock
-pending_responses.py  keeps the states before and after commands whose API responses are not stored yet
+operation_lock.py  a cluster-wide lock that keeps conflicting operations apart
+pending_responses.py  keeps recent states, from which a lost API response can be rebuilt
 watch.py          waits for changes of the replica, without polling
 """

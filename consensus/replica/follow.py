@@ -1,4 +1,4 @@
-"""Resumable streams of cluster events: past events, then live ones, without gaps or duplicates between."""
+"""Resumable streams of cluster events: past events and then live ones, with no gap or duplicate at the switch."""
 
 from __future__ import annotations
 

@@ -51,11 +51,12 @@ async def hold_operation_lock(
 ) -> AsyncIterator[None]:
     """Wait until no operation conflicts with `row`, and hold its lock for the duration of the context.
 
-    Does no locking below the `OPERATIONS` feature level. `defer` runs work in the background. It is used to release the
-    lock if that takes too long, as it can without a quorum.
+    No lock is taken while the cluster's feature level (the version that all nodes support) is below `OPERATIONS`.
+    `defer` runs work in the background. It is used to release the lock if that takes too long, as it can without a
+    quorum.
 
     Raises:
-        TurnRefused: a conflicting operation rules this one out.
+        TurnRefused: a conflicting operation prevents this operation.
         ConsensusError: the operation could not be registered.
     """
     if fsm.state.feature_level < OPERATIONS:

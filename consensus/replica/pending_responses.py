@@ -1,4 +1,4 @@
-"""Keeps the states before and after each idempotent API command until its response has been stored.
+"""Keeps the cluster state from before and after each idempotent API command, until its response is stored.
 
 If a node dies between the commit and its response, any other node can rebuild the response from these states when the
 client retries. They are kept only in memory, and share their unchanged rows with the current state. A restarted node
@@ -38,7 +38,10 @@ class PendingResponses:
         return self._kept.get(key)
 
     def track(self, entry: Entry, draft: Draft) -> None:
-        """Record an applied entry's transition or drop those whose responses it stores, then evict old ones."""
+        """Record the state transition of an applied entry, and evict old transitions.
+
+        If the entry stores API responses instead, drop the transitions that belong to those responses.
+        """
         kept, origin = self._kept, entry.origin
         if origin is not None and origin.once is not None and origin.once.context:
             key = scope_key(origin.user_id, origin.once.key)

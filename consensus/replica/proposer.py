@@ -30,7 +30,7 @@ log = structlog.get_logger()
 MAX_OUTSTANDING = 1024
 RETRY_PAUSE_S = 0.05
 _NO_OP_ORIGIN = Origin(user_id="", address="", action="", premises=(Guard("apps", "", "void"),))
-"""An origin whose precondition always fails, so that its entry changes nothing and gets `OVERTAKEN`."""
+"""A request origin whose precondition always fails, so that its entry is refused (`OVERTAKEN`) and changes nothing."""
 
 
 class Committed(Struct, frozen=True):
@@ -65,8 +65,8 @@ class UserProposer(Protocol):
     """A `Proposer` for commands issued by users. `origin` identifies the user and the request.
 
     If `still_leads` is given, the command is never forwarded: it is appended to this node's own log, and only if that
-    function returns True. If the entry does not commit, the outcome is the `OVERTAKEN` refusal. This needs feature
-    level 8.
+    function returns True. If the entry does not commit, the outcome is the `OVERTAKEN` refusal. Using `still_leads`
+    requires cluster feature level 8.
     """
 
     async def propose(

@@ -57,7 +57,7 @@ def restore_image(
 
     The old nodes are removed, and their tasks wait for new nodes under new task ids. Proposer sessions and events are
     dropped, because event ids contain the cluster's epoch, which changes. Join tokens and the certificates signed by
-    the old CA are dropped too. Container images stay listed, but no node holds them.
+    the old CA are dropped too. Container images stay in the cluster's registry index, but no node has a copy of them.
 
     If `admin` is given, it replaces the user with the same id, whose API keys and two-factor authentication are
     removed. `prepare` can make further changes at the end.

@@ -32,7 +32,10 @@ _PLAIN_TABLES = (
     *("api_keys", "groups", "join_tokens"),
 )
 DROPPABLE_TABLES = tuple(sorted((*_WITH_DEPENDENTS, *_PLAIN_TABLES)))
-"""The tables whose rows may be removed. Rows of other tables represent data or machines, or are depended on."""
+"""The tables whose rows may be removed.
+
+Rows of other tables represent stored data or machines, or other rows depend on them.
+"""
 
 
 def find_key(image: StateSnapshot, table: str, name: str) -> str | None:

@@ -44,7 +44,7 @@ _BUCKETS = 1024
 
 
 class StateDamaged(ValueError):
-    """The rows do not match the fingerprint."""
+    """The state's rows do not match its fingerprint (the stored hash of the state)."""
 
 
 class SessionRecord(Struct, frozen=True):
@@ -199,7 +199,7 @@ def decode(data: bytes | memoryview) -> StateSnapshot:
     """Decode a snapshot.
 
     Raises:
-        ValueError: the data is no snapshot, or has a newer schema than this version supports.
+        ValueError: the data is not a snapshot, or has a newer schema than this version supports.
         StateDamaged: the rows do not match the fingerprint.
     """
     pieces = _split_chunks(data)

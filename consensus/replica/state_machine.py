@@ -117,7 +117,7 @@ class StateMachine:
         self._on_answer.append(listener)
 
     def on_touch(self, listener: Callable[[Set[str]], None]) -> None:
-        """Call `listener(app names)` after each entry that changed apps or their tasks. It must not raise.
+        """Call `listener(app names)` after each entry that changed apps or their tasks. The listener must not raise.
 
         A restored snapshot counts as a change to all apps, both in the old state and in the snapshot.
         """
@@ -137,7 +137,7 @@ class StateMachine:
     def on_trace(self, listener: Callable[[str, WrittenRows], None]) -> None:
         """Call `listener(span, rows)` after each entry of a traced request, with the rows that it wrote.
 
-        It must not raise.
+        The listener must not raise.
         """
         self._on_trace.append(listener)
 
@@ -170,7 +170,7 @@ class StateMachine:
         return run_steps(self.apply_in_steps(index, data))
 
     def apply_in_steps(self, index: int, data: bytes) -> Steps[AnyOutcome]:
-        """Like `apply`, but as a generator that yields between steps, so that the event loop can run.
+        """Apply one log entry, as a generator that yields between steps so that the event loop can run.
 
         The state changes in the last step; no other entry may be applied in between.
         """

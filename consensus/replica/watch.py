@@ -1,7 +1,8 @@
 """Lets tasks wait for changes of the replicated state, without polling.
 
 A reader learns only that there is a newer `State`, and compares it with the one that it saw before. So a slow reader
-skips intermediate states and blocks nothing. A reader that cares about few of the entries should use `wait_until`.
+skips intermediate states and blocks nothing. A reader that is interested in only a few log entries should use
+`wait_until`.
 """
 
 from __future__ import annotations

@@ -8,6 +8,6 @@ names.py              resolves namespaced names to row keys
 persistent_map.py     an immutable mapping with structural sharing
 state.py              `State`, which holds the tables and their indexes
 tables.py             the registry of the tables that `State` declares, and helpers that work on any table
-timestamps.py         lists every stored timestamp, and how it is corrected after a clock ran ahead
+timestamps.py         classifies the stored timestamps, for correcting them after a clock ran ahead
 tenancy.py            resource usage per namespace and tenant, computed from their specs
 """

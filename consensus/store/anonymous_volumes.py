@@ -102,8 +102,8 @@ def _list_inherited(state: Tables, spec: AppSpec, slot: SlotVolumes) -> list[Ano
 def is_left_behind(state: Tables, task: Task, volume: Volume) -> bool:
     """Return whether `task` gives up its slot's `volume` and starts empty, because the volume's node is gone.
 
-    The task keeps waiting for a lost node as long as a replica of the slot is still assigned there, and always if the
-    app has `keep_lost`. If the volume has a mirror on another node, the task waits for that mirror to take over.
+    The task instead waits for a lost node while a replica of its slot is still assigned to that node, or if the app
+    sets `keep_lost`. If the volume has a mirror on another node, the task waits for that mirror to take over.
     """
     if volume.node_id is None:
         return False
@@ -135,7 +135,7 @@ def list_slots_with_data(state: Tables, app: str) -> list[int]:
 def describe_unused(state: Tables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]]) -> str:
     """Return a warning if new images drop a `VOLUME` path where the app has data, or else "".
 
-    `image_paths` is the same as in `describe_loss`.
+    `image_paths` has the images' `VOLUME` paths, by container name.
     """
     containers = containers_of(upgraded(spec))
     left = [

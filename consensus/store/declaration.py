@@ -17,8 +17,8 @@ class Table:
         key: the name of the row field that is the primary key.
         kind: the resource type of its rows in events, such as ``app`` in ``app/web``; "" if events never name them.
         namespace: a function `(state, row)` that returns the row's namespace. None if rows are cluster-wide.
-        about: an alternative to `namespace`: a function that returns the resource (named as in events) whose namespace
-            the row shares.
+        about: an alternative to `namespace`, for a row that shares another resource's namespace. It is a function that
+            returns that resource's name, such as ``app/web``.
         level: the feature level that introduced the table. Commands that carry its rows need that level.
         indexed: whether writing a row has side effects, such as updating an index or pruning older rows. `Draft` has
             dedicated methods for such tables, and its generic `put` and `delete` reject them.

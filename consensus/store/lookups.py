@@ -124,7 +124,7 @@ IN_NAMESPACE: Mapping[str, Lookup[Any]] = _declare_all(
     "namespace",
     lambda row: (row.namespace,),
 )
-"""For each table, its rows by namespace. `tables.list_keys` does this for any table."""
+"""For each table, an index of its rows by namespace. `tables.list_keys` also covers other tables."""
 BY_BARE_NAME: Mapping[str, Lookup[str]] = {
     table: _declare(table, "bare name", lambda key, _: _list_bare_name(key)) for table in (*_NAMED, "backup_schedules")
 }
@@ -301,7 +301,7 @@ DEPLOYS_BY_MIGRATION: Lookup[str] = _declare(
     "migration",
     lambda _, row: [(row.stack, name) for name, each in row.migrations.items() if each.revision],
 )
-"""Deploys that still record a migration's result, by (stack, migration's bare name)."""
+"""Deploys that still record a migration's result, indexed by (stack, migration name without namespace)."""
 UNSWITCHED_ADOPTIONS: Lookup[str] = _declare(
     "stack_deploys",
     "adopting stack",
@@ -338,7 +338,7 @@ MIGRATION_JOBS: Lookup[str] = _declare(
         else ()
     ),
 )
-"""The Helm hooks, and the jobs of stacks that have no schedule, by namespace."""
+"""Helm hook jobs and unscheduled stack jobs, indexed by namespace."""
 MOVING_GROUPS: Lookup[str] = _declare(
     "volume_groups", "moving namespace", lambda _, row: () if row.handover is None else (row.namespace,)
 )

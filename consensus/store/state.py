@@ -89,7 +89,7 @@ _WithNamespace = (
 _NONE: Keys = Map()
 _NO_OWNERS: Map[str, str] = Map()
 _KEEP_COMPLETED_LEVEL = 4
-"""The feature level from which completed replicas outlive their node.
+"""The feature level from which the record of a completed replica is kept after its node is removed.
 
 It is defined here because `features` imports this module.
 """
@@ -123,7 +123,7 @@ class State(Struct, frozen=True, kw_only=True):
     Attributes:
         specs: the spec of each app at each revision (log index) that a task, the app's history or a deployment uses.
         task_ids_by_node: the tasks that use a node's resources.
-        ended_task_ids_by_node: finished job attempts, of which the node keeps only the logs.
+        ended_task_ids_by_node: finished job attempts, for which the node keeps only the logs.
         unplaced_task_ids: the tasks that need a node. Excludes completed replicas whose node was removed.
         changing_apps: the apps with a deployment in progress or with standby replicas.
         app_by_host_port: the app that publishes each (host port, protocol) on all addresses.
@@ -414,7 +414,7 @@ class State(Struct, frozen=True, kw_only=True):
     def _find_hosting_tenant(self, namespace: str) -> Tenant | None:
         """Return the tenant whose nodes and default resources `namespace` uses.
 
-        A restore test belongs to no tenant, but uses those of its source namespace.
+        A restore test belongs to no tenant, but uses the tenant of the namespace whose backup it tests.
         """
         return self.find_tenant(self.clones[namespace].source if self.is_restore_test(namespace) else namespace)
 
@@ -518,7 +518,7 @@ class State(Struct, frozen=True, kw_only=True):
         return spec.database is not None and not is_configured and not (observed is not None and observed.ports)
 
     def has_finished_for_good(self, task: Task) -> bool:
-        """Return whether the task has finished for good, and is kept only so that its slot does not run again.
+        """Return whether the task has finished permanently, and is kept only so that it is not run again.
 
         This applies to a completed replica, and to a stack's failed migration. Such a task does not hold up a drain,
         and outlives its node. Replicas of global apps are excluded, because they are removed with their node.
@@ -674,7 +674,7 @@ class State(Struct, frozen=True, kw_only=True):
         return None
 
     def find_contested_ports(self, ports: Iterable[tuple[int, str]], *, but: str) -> set[tuple[int, str]]:
-        """Return those (host port, protocol) pairs that a service, or an app other than `but`, may publish.
+        """Return the entries of `ports` that a service, or an app other than `but`, may already publish.
 
         This is a fast pre-filter for thousands of ports. Only its results need to be checked with `find_publisher`.
         """

@@ -26,7 +26,7 @@ TABLES = frozenset({"apps", "cluster_images", "jobs", "services", "volumes"})
 def use_of_tenant(state: State, tenant: Tenant) -> Use:
     """Return the total usage of a tenant's namespaces and of its pull request previews.
 
-    Each volume counts once, regardless of its mirrors: see `mirror_quota`.
+    Each volume counts once. Its mirrors (copies on other nodes) are not included: see `mirror_quota`.
     """
     used = sum((state.use_by_namespace.get(name, NO_USAGE) for name in tenant.namespaces), NO_USAGE)
     previews = (state.tenants[key] for key in state.find(lookups.TENANTS_BY_PAYER, tenant.id))

@@ -29,7 +29,7 @@ class Use(enum.Enum):
     DEADLINE = enum.auto()
     """When a lockout, a backoff or a grace period ends."""
     EXPIRY = enum.auto()
-    """When a credential expires, as chosen at its `created_at_s`."""
+    """When a credential expires. The time was computed from the credential's `created_at_s`."""
     SCHEDULE = enum.auto()
     """The time up to which a schedule has been processed."""
     IDENTITY = enum.auto()
@@ -115,7 +115,10 @@ def change_times(value: Any, change: Change) -> Any:
 
 @cache
 def _list_fields(kind: type[Struct]) -> list[tuple[str, Use | None]]:
-    """Return a struct's correctable fields with their purpose, and fields that may nest such fields with None."""
+    """Return the fields of a struct to visit when correcting timestamps, as (name, purpose) pairs.
+
+    The purpose is None for a field that is no timestamp itself, but may contain nested timestamps.
+    """
     found: list[tuple[str, Use | None]] = []
     for field in msgspec.structs.fields(kind):
         if (use := find_use(kind, field.name)) in _CORRECTED:

@@ -42,7 +42,7 @@ def build_notice(state: State, receiver: AlertReceiver, now_s: float) -> Notice:
     """
     sent = {row.alert.id: row.alert for row in state.sent_alerts.values() if row.receiver == receiver.name}
     if explain_stop(state, "alert-receiver", receiver.name, now_s):
-        # The receiver is stopped. Send one last alert about that, so that its readers do not mistake silence for
+        # The receiver is disabled. Send one last alert to say so, so that its readers do not mistake silence for
         # health.
         last = state.alerts.get(AlertKind.OWNER_LOST.id_of(name_subject("alert-receiver", receiver.name)))
         return Notice(begun=[] if last is None or last.id in sent else [last], ended=[], lasting=[])

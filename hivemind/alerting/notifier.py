@@ -59,7 +59,7 @@ FAST_TIMING = NotificationTiming(gather_s=0.5, pause_s=0.5, retry_s=0.2)
 class AlertNotifier:
     """Sends alert notifications from the leader, and records in the Raft log which alerts were sent.
 
-    `now_s` returns Unix time. `describe_crash_loop` returns "" unless this daemon keeps crashing.
+    `now_s` returns Unix time. `describe_crash_loop` describes this daemon's crash loop, or returns "" if there is none.
     """
 
     def __init__(

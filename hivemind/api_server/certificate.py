@@ -110,8 +110,8 @@ def _read_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
 def utc_now() -> datetime:
     """Return the current time for issuing and checking certificates.
 
-    This is cluster time, unless the machine's clock is behind it by so little that one certificate can be valid for
-    both. In that case it is the machine's time.
+    Normally this is cluster time. If the machine's clock is slightly behind, its time is used instead, so that a new
+    certificate is valid by both clocks.
     """
     behind_s = -clock.CLOCK.error_s
     return datetime.fromtimestamp(clock.now_s() - (behind_s if 0 < behind_s < RENEW_BEFORE.total_seconds() else 0), UTC)

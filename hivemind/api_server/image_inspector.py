@@ -27,8 +27,8 @@ _MAX_CACHE_ENTRIES = 256
 class ImageInspector:
     """Looks up the configuration of an image. Implements `api.deps.InspectImage`.
 
-    `name_on_engine` is the `ImagePulls` method of that name. `held` gives access to the images in the cluster's own
-    registry.
+    `name_on_engine` maps an image and a namespace to the image's name in the local container engine. `held` gives
+    access to the images in the cluster's own registry.
     """
 
     def __init__(

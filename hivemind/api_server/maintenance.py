@@ -35,7 +35,10 @@ _CHUNK_BYTES = 64 * 1024
 
 
 class ClusterMaintenance:
-    """Implements the API's ClusterMaintenance interface. `folder` holds a backup's temporary file while it is sent."""
+    """Implements leadership transfer and state backups for the API.
+
+    `folder` holds a backup's temporary file while it is sent.
+    """
 
     def __init__(self, raft: RaftNode, channel: PeerChannel, *, folder: Path) -> None:
         self._raft = raft

@@ -122,8 +122,8 @@ class ApiCertificates:
     """Provides and renews the certificates of the API port.
 
     The node has its own certificate from the cluster's CA, which it renews before it expires. If `tls_cert` is set,
-    only clients that pin the CA get that one. It also covers the floating IP addresses, so a client that trusts the CA
-    can connect to whichever node holds one.
+    only clients that pin the cluster's CA get the node's own certificate. That certificate also covers the floating IP
+    addresses, so a client that trusts the CA can connect to whichever node holds the address.
     """
 
     def __init__(self, config: DaemonConfig, identity: Identity, fsm: StateMachine, member_keys: MemberKeys) -> None:
@@ -206,9 +206,10 @@ class ApiCertificates:
             self._has_own.set()
 
     def _find_cluster(self) -> Cluster | None:
-        """Return the cluster row, or None if it may still name an earlier CA.
+        """Return the cluster's stored record, or None if it may still contain an earlier CA.
 
-        That is the case while the local state is behind the node's identity, as it is after a start.
+        That is the case while the local Raft state is older than the CA in the node's identity file, as after a
+        restart.
         """
         cluster = self._fsm.state.cluster
         return cluster if cluster is not None and cluster.ca_step >= self._identity.ca_step else None

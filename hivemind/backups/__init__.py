@@ -9,8 +9,8 @@ run.py          runs one backup: waits for deploys, captures the volumes, writes
 consistency.py  captures a stack's volumes with the most consistent method that works
 images.py       directs nodes to store a stack's images in the repository
 presets.py      detects which volumes can be backed up as a database dump
-verify_driver.py  starts due restore tests, and deletes their cloned stacks
+verify_driver.py  starts due restore tests (trial restores into a clone), and deletes the clones
 verify_run.py   runs one restore test; verify_plan.py: decides how much of a stack a test can run
-read_back.py    verifies a point's data, images and WAL by reading them, all at once or in rotation
+read_back.py    downloads and verifies a recovery point's data, images and WAL, fully or in parts
 retention.py    selects the recovery points to keep beyond the retention policy
 """

@@ -1,8 +1,8 @@
 """Rechecks between backups that the backup repository still has each stack's recovery points.
 
-This runs on the leader. Every backup already checks its stack. A check reads the stack's whole index, so between
-backups the leader only lists the manifests periodically. It checks a stack again if that listing differs from the
-recorded result, a restore test has failed, a problem is unresolved, or the result is too old.
+This runs on the leader. Every backup already checks its stack's recovery points. A check reads the stack's whole index,
+so between backups the leader only lists the manifests periodically. It checks a stack again if that listing differs
+from the recorded result, a restore test has failed, a problem is unresolved, or the result is too old.
 """
 
 from __future__ import annotations
@@ -35,12 +35,14 @@ POLL_S = 300.0
 MAX_AGE_S = 25 * 3600.0
 """The maximum age of a check result. It is just over a day, so daily backups make extra checks unnecessary."""
 _PAUSE_FACTOR = 100
-"""Limits automatic checks of each stack to a hundredth of the elapsed time."""
+"""After an automatic check of a stack, the next waits this many times its duration, which limits checks to 1 % of the
+time.
+"""
 _MAX_ERROR_CHARACTERS = 2000
 
 
 class _CheckRequest:
-    """A user-requested check that callers can wait for. `problem` says why it has no result."""
+    """A user-requested repository check that callers can wait for. `problem` says why the check has no result."""
 
     def __init__(self) -> None:
         self.ended = trio.Event()
@@ -115,7 +117,8 @@ class BackupChecker:
     ) -> str:
         """Check a stack if necessary. Return why the check produced no result, or "" if there was no such problem.
 
-        `listed` maps each recovery point in the repository to the incarnation of the cluster that wrote it.
+        `listed` maps each recovery point in the repository to the incarnation (ID) of the cluster that wrote it. A
+        restored cluster is a new incarnation.
         """
         if change := self._explain_change(access, row):
             return change

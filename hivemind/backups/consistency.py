@@ -64,8 +64,8 @@ class StackCapture:
     ) -> None:
         """Start the capture on the nodes.
 
-        `too_busy` lists the volumes in `dumps` that are dumped without even trying a freeze. `excludes` has the exclude
-        patterns of each volume.
+        `too_busy` lists the database volumes to back up as dumps, without first trying to freeze their containers.
+        `excludes` has the exclude patterns of each volume.
         """
         self._too_busy = too_busy
         opening = partial(Opening, dumped=tuple(too_busy), is_full=is_full, excludes=dict(excludes))
@@ -137,8 +137,8 @@ class StackCapture:
 
         No node captures until all nodes have frozen their containers, and each checks that its freeze lasted until the
         capture. This guarantees a common instant. Snapshots on a single node also work without a freeze, but may then
-        contain a database row without the unsynced file that it refers to. So for several volumes, that is the last
-        resort.
+        contain a database row without the unsynced file that it refers to. So for several volumes, a snapshot without a
+        freeze is the last resort.
         """
         may_run = len({self._homes[name] for name in volumes}) == 1 and all(self._facts[n].is_pooled for n in volumes)
         problem = ""

@@ -56,7 +56,7 @@ class BackupDriver:
 class _BackupScheduler:
     """The backup scheduler for one leadership term.
 
-    Each node works on only one stack at a time, so two backups never wait for each other's slots.
+    Each node works on only one stack at a time, so two backups never wait for each other on a node.
     """
 
     def __init__(self, deps: RunDeps, proposer: Proposer) -> None:
@@ -120,7 +120,7 @@ class _BackupScheduler:
                     if self._is_delayed(stack):
                         continue
                     del self._due[stack]
-                    # The stack may have been removed since it was reviewed.
+                    # The stack may have been removed since its backup was scheduled.
                     if self._compute_due_s(stack) <= clock.now_s():
                         self._active[stack] = nodes
                         nursery.start_soon(self._back_up, stack)

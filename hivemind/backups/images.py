@@ -56,7 +56,7 @@ class StackImages:
     async def _store_all(self, repository: Repository, names: Sequence[str]) -> None:
         contents = self._contents
         points = (await repository.list_points(contents.namespace, repository.incarnation)).points
-        # For each name and architecture, the newest image comes last, and so wins.
+        # Order the images from oldest to newest, so that the newest wins for each name and architecture.
         earlier = (each for point in points[::-1] if point.tenant == contents.tenant for each in point.engine_images)
         known = {(each.name, each.architecture): each for each in earlier if each.name in names}.values()
         folder = await BlobFolder.open(repository) if known else None

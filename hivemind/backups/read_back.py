@@ -47,7 +47,10 @@ _REGISTRY_TIMEOUT_S = 60.0
 
 
 class Selection(Struct, frozen=True):
-    """The objects that one test reads. The next test continues at `cursor`, which is "" if this one reads all."""
+    """The repository objects that one restore test reads.
+
+    The next test continues at `cursor`, which is "" if this test reads all objects.
+    """
 
     names: frozenset[str]
     size_bytes: int

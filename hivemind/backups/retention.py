@@ -23,7 +23,7 @@ _MIN_DROP_BYTES = 64 << 10
 def list_protected(
     state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float, steps: Steps = NO_STEPS
 ) -> set[str]:
-    """Return the ids of all points that a prune must keep beyond the policy's counts."""
+    """Return the IDs of the recovery points that pruning must keep even if the retention policy would delete them."""
     hours = 0 if state.backup_policy is None else state.backup_policy.settings.keep_hours
     delayed = [replace(each, at_s=each.at_s + steps.delay_s(each.at_s)) for each in newest_first]
     return {
@@ -41,9 +41,9 @@ def _list_retained_without_steps(
 ) -> set[str]:
     """Return the IDs of the points that the policy would keep if the clock had never jumped.
 
-    A point with a wrong date counts as a separate day, week and month, and would displace the oldest point of each. The
-    dates are converted both to the current clock and to the oldest point's clock, because either may be the correct
-    one.
+    A point with a wrong date counts as a separate day, week and month, and would displace the oldest daily, weekly and
+    monthly point. The dates are converted both to the current clock and to the oldest point's clock, because either may
+    be the correct one.
     """
     shifts_s = [steps.convert_s(each.at_s, now_s) - each.at_s for each in newest_first]
     if state.backup_policy is None or not any(shifts_s):

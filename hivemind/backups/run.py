@@ -44,7 +44,7 @@ from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere, Volu
 
 _DEPLOY_WAIT_S = 600.0
 _DUMPS_IN_A_ROW = 7
-"""After falling back to a dump, only every Nth backup tries to freeze the database again.
+"""While a database is being backed up as a dump, only every Nth backup tries a freeze and file copy again.
 
 A failed attempt wastes an upload of the database's files.
 """
@@ -70,8 +70,8 @@ class StackBackupRun:
     """Executes one stack backup that the cluster has recorded as running.
 
     Attributes:
-        findings: the result of the repository check that `prune` performs, even if it may delete nothing. None if no
-            check was done. `make` calls `prune` once the recovery point is stored.
+        findings: the result of the repository check that `prune` performs, even when deleting is not allowed. None if
+            no check was done. `make` calls `prune` once the recovery point is stored.
     """
 
     def __init__(self, deps: RunDeps, stack: str, run: PointRun) -> None:

@@ -48,11 +48,10 @@ class ResourceNeeds(Struct, frozen=True):
 def plan_test(
     state: State, clone: Clone, saved: StackContents, needs: ResourceNeeds, vitals: Mapping[str, NodeVitals]
 ) -> tuple[StackContents, str]:
-    """Return the stack contents to restore, and the reason if the apps cannot be started.
+    """Return the stack contents that a restore test restores, and why its apps cannot start ("" if they can).
 
-    If there is a reason, the contents have only the data. Otherwise the reason is "". Raises NoRoom if not even the
-    data fits. Only nodes with capacity for the whole stack are used, because the scheduler knows reservations and not
-    actual usage.
+    If the apps cannot start, the contents have only the data. Raises NoRoom if not even the data fits. Only nodes with
+    free capacity for the whole stack are used, because the scheduler knows reservations and not actual usage.
     """
     tenant, disk_bytes = state.find_node_tenant(clone.source), int(needs.disk_bytes * _HEADROOM)
     nodes = {

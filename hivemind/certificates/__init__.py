@@ -9,6 +9,6 @@ accounts.py   the cluster's accounts at ACME servers; acme.py: the ACME protocol
 orders.py     completes an ACME order; ready_nodes.py: waits until the nodes serve its HTTP-01 challenges
 dns_records.py  DNS-01 challenges through a webhook; dns_lookups.py: finds the records' zones, and awaits propagation
 lego/         DNS-01 challenges through the lego executable
-responder.py  serves ACME challenges where the API cannot
+responder.py  a minimal HTTP server for ACME challenges, used when the API cannot serve them
 cluster_signed.py  certificates from the cluster's own CA; public_names.py: detects names that no public CA signs
 """

@@ -153,7 +153,7 @@ class Authorization(Struct, frozen=True):
 
     @property
     def is_stalled(self) -> bool:
-        """Whether a challenge has failed but is still pending, and is retried only on request, as at step-ca."""
+        """Whether a challenge has failed but stays pending until the client requests a retry, as step-ca does."""
         return any(one.status == "pending" and one.error is not None for one in self.challenges)
 
 

@@ -2,7 +2,7 @@
 
 The limits are those of https://letsencrypt.org/docs/rate-limits/. Each allows a burst, and then a steady rate:
 
-| limit | burst | then one in |
+| limit | burst | then one per |
 | failed validations of a name | 5 | 12 minutes |
 | failed validations of a name in a row, after which a person must unpause it | 1,152 | a day |
 | certificates of a name | 5 | 34 hours |
@@ -18,7 +18,9 @@ from consensus.model.certificate import Certificate
 
 _CERTIFICATE_INTERVAL_S = 34 * 3600.0
 _FEW_FAILING = 20
-"""This many domains can each fail five times while using only a third of an account's burst of orders."""
+"""The number of failing domains up to which retries are not spread out. Five failures of each use a third of an
+account's order burst.
+"""
 
 
 class OrderTiming(Struct, frozen=True, kw_only=True):

@@ -56,7 +56,8 @@ class ParsedCertificate(Struct, frozen=True, kw_only=True):
     Attributes:
         chain: the chain in PEM, with the server's certificate first, and without the root.
         key: the private key as unencrypted PKCS #8 PEM.
-        domains, issuer, remark: as in IssuedCertificate.
+        domains, issuer, remark: the names that the certificate covers, its issuer's common name, and why clients may
+            not trust it ("" if there is no such reason).
     """
 
     chain: str

@@ -116,8 +116,8 @@ def _due_s(state: State, row: Certificate, settings: DomainSettings, changed_s: 
     if row.issued is None or row.order is not None or row.renewal_asked:
         return 0.0
     if choose_issuer(short(row.name), settings) == "cluster":
-        # Reissue the cluster's own certificate if it is not valid yet. For another CA's, the local clock is more likely
-        # wrong.
+        # Reissue the cluster's own certificate if it is not valid yet. If another CA's certificate is not valid yet,
+        # the local clock is more likely wrong.
         return 0.0 if row.source == "cluster" and row.issued.is_not_yet_valid(now_s) else row.issued.renewal_s
     if row.source == "cluster":
         return 0.0

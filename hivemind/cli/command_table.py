@@ -135,7 +135,9 @@ MAIN_COMMANDS: Mapping[str, Mapping[str, str]] = {
         "node ls": "List nodes.",
     },
 }
-"""The commands that `--help` lists. Their summaries are here, so that it need not import the commands' modules."""
+"""The commands that `--help` lists. Their summaries are kept here, so that `--help` need not import the commands'
+modules.
+"""
 
 RECOMMENDED: Mapping[str, tuple[str, ...]] = {
     "`hivemind stack deploy` deploys a project, and keeps its variables, domains and databases.": (
@@ -162,7 +164,7 @@ RECOMMENDED: Mapping[str, tuple[str, ...]] = {
     "`hivemind backup undo` reverts the restore of a whole stack.": ("volume undo", "database undo"),
     "`hivemind stack clone` copies a whole stack with its data.": ("volume clone",),
 }  # fmt: skip
-"""Maps advice on the recommended way to do a task to the older or narrower commands that show it."""
+"""Maps a recommendation of a newer command to the older or narrower commands whose help shows it."""
 _ADVICE = {path: advice for advice, paths in RECOMMENDED.items() for path in paths}
 _IGNORED_FLAGS = {"rm": (("--force", "-f"), ("--volumes", "-v"))}
 """Flags that are accepted but have no effect, because Docker users type them out of habit."""
@@ -186,7 +188,7 @@ def add_recommendations(path: str, command: click.Command) -> None:
 
 
 class CommandTable(LazyCommands):
-    """The lazily loaded table of all top-level commands. `prepare` is as in `LazyCommands`."""
+    """The lazily loaded table of all top-level commands. `prepare` is called on each command before its first use."""
 
     def __init__(self, prepare: Callable[[str, click.Command], None]) -> None:
         from hivemind.cli.generated_nouns import PLAIN_NOUNS

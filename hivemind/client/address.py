@@ -34,8 +34,8 @@ def address(server: str, path: str, params: Mapping[str, Scalar] = {}, namespace
 
     A parameter that is in both is sent twice, which the API rejects. None values are omitted, and booleans become
     ``true`` or ``false``. An encoded qualified name in `path`, such as ``shop/web``, becomes `web` with
-    ``?namespace=shop``. `namespace` is added to operations that look up resources by name, unless the request already
-    has one.
+    ``?namespace=shop``. For paths that look up a resource by name, `namespace` is added as a query parameter, unless
+    the request already specifies a namespace.
     """
     added = {
         name: str(value).lower() if isinstance(value, bool) else str(value)

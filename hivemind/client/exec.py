@@ -24,12 +24,13 @@ from hivemind.client.trust import trusted, urls_for
 
 CONNECT_TIMEOUT_S = 10.0
 _BUSY_TIMEOUT_S = 60.0
-"""The longer connect timeout for a server that has just passed `_verify_certificate`, and is therefore known to be
-up.
-"""
+"""The longer connect timeout for a server that is known to be up, having passed `_verify_certificate`."""
 _TOO_MANY_REQUESTS = 429
 _RETRY_FOR_S, _PAUSE_S = 10.0, 1.0
-"""How long and how often to retry when rate limited. The total matches that of the client's other requests."""
+"""How long to keep retrying when rate limited, and the delay between attempts.
+
+The client's other requests are retried for the same total time.
+"""
 _STDIN = b"\0"
 _CHANNELS = {1: "stdout", 2: "stderr"}
 

@@ -60,7 +60,10 @@ class LogCursor:
         self._must_resume = False
 
     def begin_stream(self) -> dict[str, str]:
-        """Start a new stream, and return the request header that resumes after the output that `confirm` returned."""
+        """Start a new stream, and return the request header that resumes the log.
+
+        The log resumes after the last output that `confirm` has returned.
+        """
         self._unconfirmed, self._must_resume = [], self.is_resumable
         return {"X-Hivemind-Log-Cursor": json.dumps(self._positions, separators=(",", ":"))}
 

@@ -115,7 +115,7 @@ class PlainClient(AsyncRequests):
                     return
                 yield piece
 
-        # The stream owns its connection, so that a probe of another node does not close it.
+        # Detach the connection while the stream uses it, so that a request that probes another node does not close it.
         self._connection = None
         try:
             yield found, pieces()

@@ -32,7 +32,7 @@ class InstanceRequest(Struct, frozen=True, kw_only=True):
     Attributes:
         cluster, operation: the values for `CLUSTER_TAG` and `OPERATION_TAG`. `operation` is also the idempotency key,
             if the provider's API supports one.
-        firewalls, role: see CloudProvider.
+        firewalls, role: the machine's firewalls and its cloud identity, as configured in CloudProvider.
         script: the script to run on first boot. `user_data` is the same script, packaged for cloud-init.
     """
 
@@ -65,9 +65,10 @@ class BrokenMachine(CloudRefusal):
 
 @contextmanager
 def after_acceptance() -> Iterator[None]:
-    """Convert errors raised after the provider accepted a create request to a CloudAway that is not `refused`.
+    """Convert cloud errors in the block to a CloudAway error that leaves open whether the machine exists.
 
-    Otherwise, a throttled or rejected progress poll would wrongly suggest that no machine was created.
+    Use this after the provider has accepted a create request. The new error does not have `refused` set. Otherwise, a
+    throttled or rejected progress poll would wrongly suggest that no machine was created.
     """
     try:
         yield

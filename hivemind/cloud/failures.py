@@ -18,8 +18,8 @@ from consensus.store.state import State
 FAILURE_ALERT_DELAY_S = 30.0
 """How long a machine must have been failed before an alert is raised.
 
-A user who is waiting for the machine gets the error in the response and its record is removed at once, so no alert is
-needed.
+If a user is waiting for the machine, the API returns the error and removes the machine's record at once. The delay
+avoids an alert in that case.
 """
 DELETION_ALERT_DELAY_S = 1800.0
 """How long a deletion may take before an alert is raised. Providers take only minutes, as do most drains."""

@@ -73,9 +73,9 @@ class MachineTimings(Struct, frozen=True, kw_only=True):
 MAX_PARALLEL_REQUESTS = 8
 """The maximum number of concurrent provider requests about machines."""
 _MIN_INSTALL_TIME_S = 300.0
-"""The minimum time that must be left to join, or the machine is not created.
+"""The minimum time that must remain before the join deadline for a machine to be created.
 
-Slow instance types need this long.
+Slow instance types need this long to install Hivemind.
 """
 _NOT_DELETED = " Not deleted yet: "
 """The separator in a failed machine's message, between the cause of failure and what blocks its deletion."""
@@ -193,9 +193,9 @@ class CloudMachines:
                     await self._changed.wait()
 
     async def _step(self, row: CloudMachine, task: _MachineTracker) -> float:
-        """Run the step for the machine's phase.
+        """Run the step for the machine's phase, and return the seconds to wait before the next step.
 
-        Return the seconds to wait before the next, unless its record changes.
+        A change to the machine's record ends the wait early.
         """
         match row.phase:
             case MachinePhase.PENDING:
@@ -335,7 +335,8 @@ class CloudMachines:
     async def _find(self, row: CloudMachine, driver: Driver, task: _MachineTracker) -> Instance | None:
         """Find the machine at the provider, by its tags or its ID.
 
-        Waits for the provider's list to settle if needed, so None proves that the machine does not exist.
+        A new machine may take a while to appear in the provider's list. This method waits out that delay if needed, so
+        None proves that the machine does not exist.
         """
         found = await self._search_instances(row, driver)
         if found is None and trio.current_time() < task.settled_at:

@@ -2,9 +2,9 @@
 
 It is embedded in the machine's user data, and uses only the standard library, because nothing else is installed yet.
 
-    python3 progress.py SERVER started            prints the address to advertise; nothing if it is the default route's
-    python3 progress.py SERVER failed LOG         reports the last lines of the installer's output
-    python3 progress.py SERVER installed
+    python3 progress.py SERVER started            prints the address to advertise, unless it is the default one
+    python3 progress.py SERVER failed LOG         reports the last lines of the installer's output python3 progress.py
+    SERVER installed
 
 It exits with status 1 if the node is unavailable. An HMAC proves possession of the join token in HIVEMIND_JOIN_TOKEN,
 which itself is never sent. The response is only ever used as an address. For these reasons, the node's certificate need
@@ -29,11 +29,10 @@ _LINES, _CHARACTERS = 4, 600
 
 
 def report(server: str, token: str, stage: str, text: str = "") -> tuple[str, str]:
-    """Report an installation stage to a node.
+    """Report an installation stage to a node, and return this machine's address as each side sees it.
 
-    Return the local address and the source address that the node saw.
-
-    The second is "" if the node is too old to return it. Raises OSError or HTTPException.
+    The result is the local address of the connection, and the source address that the node saw. The second is "" if the
+    node is too old to return it. Raises OSError or HTTPException.
     """
     key = hashlib.sha256(token.rpartition(".")[2].encode()).hexdigest()
     proof = hmac.new(key.encode(), f"hivemind progress 1 {stage} {text}".encode(), "sha256").hexdigest()

@@ -5,8 +5,8 @@ seed_search.py        finds members whose addresses have changed
 duplicates.py         rejects a second daemon that has the identity of a running node, and raises an alert
 gossip_meta.py        the metadata that a daemon gossips; gossip_exchange.py: gossip's streams to one member
 dead_nodes.py         the nodes that gossip considers dead; silent_nodes.py: unresponsive nodes that get no traffic
-lost_machines.py      tells lost nodes that are powered off from those whose daemon alone is down
-broken_connections.py resets connections to containers that are powered off or fenced
+lost_machines.py      checks whether a lost node is powered off, or only its daemon is down
+broken_connections.py  resets connections to containers that are powered off or fenced
 traffic_replica.py    the cluster state plus local observations, for routing traffic without a leader
 view.py               the leader, voters and members, for the API
 forwarding.py         forwards proposals to the leader; leader_calls.py: relays and cancels calls to the leader

@@ -202,5 +202,5 @@ def _map_interrupted(before: State, after: State) -> dict[str, list[str]]:
 
 
 def _list_used_addresses(fsm: StateMachine, others: Collection[str] = ()) -> set[str]:
-    """Return the addresses that tasks currently have, plus `others`."""
+    """Return the IP addresses that tasks currently have, plus the addresses in `others`."""
     return {address for task in fsm.state.tasks.values() for address in task.addresses if address} | set(others)

@@ -187,7 +187,7 @@ class ProposalForwarder:
         return await self._calls.call(leader_id, service, body, timeout_s=timeout_s)
 
     async def _leader_changes(self, seen: Leadership, deadline_s: float) -> bool:
-        """Wait for the leader to differ from that of `seen`, and return whether it does.
+        """Wait until the leader differs from `seen.leader_id`, and return whether it changed.
 
         Waits for at most `LEADER_CHANGE_WAIT_S`.
         """

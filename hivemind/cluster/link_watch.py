@@ -129,7 +129,7 @@ class LinkWatch:
     async def _move_leadership(self, broken: Set[Link]) -> None:
         """Transfer leadership to a voter that can reach every node, if there is one.
 
-        Such a voter has no reason to transfer leadership again.
+        Because that voter has no broken links, leadership does not bounce between nodes.
         """
         raft, nodes = self._raft, self._fsm.state.nodes
         affected = {node_id for link in broken for node_id in link}
@@ -171,8 +171,9 @@ class LinkWatch:
 def should_move(state: State, leader_id: str, broken: Collection[Link]) -> bool:
     """Return whether leadership should be transferred now because of the `broken` links.
 
-    A transfer interrupts backups and restore tests, so it waits for them while relays carry the Raft log. It does not
-    wait if a node that is cut off from the leader writes a fenced volume, because lease requests are not relayed.
+    A transfer interrupts backups and restore tests, so it is postponed until they finish; meanwhile other nodes relay
+    the Raft log. It does not wait if a node that is cut off from the leader writes a fenced volume, because lease
+    requests are not relayed.
     """
     cut_off = {node_id for link in broken if leader_id in link for node_id in link} - {leader_id}
     if not cut_off:

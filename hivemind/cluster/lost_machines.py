@@ -91,7 +91,7 @@ class LostMachines:
                 await trio.sleep_until(began_s + PERIOD_S)
 
     def _list_suspects(self, state: State) -> list[Node]:
-        """Return the other nodes on the overlay that are lost or silent."""
+        """Return the other nodes on the overlay that are lost, or that gossip does not consider alive."""
         silent = self._silent.find() if _is_in_overlay(state.nodes.get(self._node_id)) else ()
         nodes = (*self._list_lost(state), *(node for node in map(state.nodes.get, silent) if node is not None))
         return [node for node in nodes if node.id != self._node_id and _is_in_overlay(node)]

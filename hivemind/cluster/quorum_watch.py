@@ -30,7 +30,10 @@ log = structlog.get_logger()
 SHOW_AFTER_S = 5.0
 """How long a node must be without a leader and a majority of the voters before it shows the alert."""
 _ELECTION_S = 45.0
-"""The same delay for a node that does reach a majority. Elections on very slow disks take tens of seconds."""
+"""How long a leaderless node that does reach a majority waits before it shows the alert.
+
+Elections on very slow disks take tens of seconds.
+"""
 NOTIFY_AFTER_S = 20.0
 """How long the alert must last before notifications are sent, so that a quick crash and restart notifies nobody."""
 _POLL_S = 1.0

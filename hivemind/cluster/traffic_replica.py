@@ -29,8 +29,9 @@ POLL_S = 0.25
 def with_observations(state: State, node_id: str, reports: Mapping[str, TaskReport], heard: Set[str]) -> State:
     """Return `state` with the task `reports` of node `node_id` applied.
 
-    Replicas on nodes outside `heard` are taken out of traffic if their app has a serving replica on a node in `heard`.
-    Otherwise they keep receiving traffic, because containers outlive their daemon.
+    `heard` is the set of nodes that are considered alive. Replicas on other nodes are taken out of traffic if their app
+    has a serving replica on a node in `heard`. Otherwise they keep receiving traffic, because containers outlive their
+    daemon.
     """
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("observed", 1))
     for task_id, report in reports.items():
@@ -65,8 +66,8 @@ class TrafficReplica(StateMachine):
         unreported: returns the reports about this node's tasks that the cluster has not accepted yet, by task id.
         heard: returns the ids of the nodes that gossip considers alive.
         silent: the nodes whose replicas get no traffic, once this node has found its first leader.
-        find_serving: returns the lost nodes whose replicas may still be serving. They get traffic only if no others
-            can.
+        find_serving: returns the lost nodes whose replicas may still be serving. Those replicas get traffic only if
+            their app has no other serving replica.
         caught_up: waits until `replica` has caught up with the leader.
         alone_after_s: how long after startup a node without a leader begins to start containers.
     """

@@ -68,7 +68,8 @@ class CertificateRenewer:
         """
         while True:
             cluster, identity, now_s = self._fsm.state.cluster, self._keeper.identity, self._now_s()
-            # A joining node has only its machine's clock, which may already be corrected while cluster time is not.
+            # A joining node signs with its machine's clock, which may already have been corrected while the cluster's
+            # clock has not.
             is_early = identity.is_not_yet_valid(min(now_s, max(KNOWN_PAST_S, now_s + clock.CLOCK.error_s)))
             is_due = is_early or (identity.renew_due(now_s) and self._is_reliable())
             if cluster is not None and is_due and cluster.ca_step == identity.ca_step:

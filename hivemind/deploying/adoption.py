@@ -32,9 +32,10 @@ def prepare_adoption(
     build: bool | None,
     allow_disconnect: bool,
 ) -> Project:
-    """Return `project` with an adoption request, its shared host paths, and running images in place of builds.
+    """Prepare `project` for taking over its running docker compose containers, and return it.
 
-    Pass this function as the `check` of `read_project`. The last arguments are the flags of ``stack deploy``. Raises
+    The result has the adoption request and the shared host paths, and uses the running images instead of building. Pass
+    this function as the `check` of `read_project`. The last arguments are the flags of ``stack deploy``. Raises
     ClientError.
     """
     from api.formats.compose.loader.built_images import name_image

@@ -225,7 +225,7 @@ def _read_named_context(place: str, address: str, sources: Sequence[str], clones
 def find_outdated(
     connection: Connection, builds: Collection[ServiceBuild], *, again: bool = False
 ) -> Iterator[ServiceBuild]:
-    """Yield the builds that must run: no reachable node has the image, or its files, options or bases changed.
+    """Yield the builds whose image is on no reachable node, or whose files, options or base images changed.
 
     With `again`, yield all of them. `builds` must be in the order that `list_builds` returns.
     """

@@ -31,8 +31,8 @@ def list_default_files(environment: Mapping[str, str]) -> list[Path]:
 def resolve_stack(name: str) -> str:
     """Resolve a stack argument to a stack name.
 
-    ``.`` means the project in the current directory, and a file name such as ``shop.yaml`` means that file's project.
-    Other names are returned unchanged.
+    ``.`` means the project in the current directory, and a file name such as ``shop.yaml`` means the project that this
+    file defines. Other names are returned unchanged.
     """
     if "." not in name:
         return name

@@ -307,7 +307,7 @@ def _is_worth_copying(project: Project, name: str) -> bool:
 
 
 def _has_files(folder: Folder) -> bool:
-    """Return whether a folder contains any files. An unreadable folder is assumed to."""
+    """Return whether a folder contains any files. An unreadable folder counts as containing files."""
     return any(
         path.is_file() or (path.is_dir() and (not os.access(path, os.R_OK) or any(path.iterdir())))
         for path in _list_mounted_paths(folder)
@@ -356,7 +356,7 @@ async def _fill_volume(client: Client, name: str, folder: Folder, report: Report
     params = {} if node is None else {"node": node}
     answer = await upload(client, f"/volumes/{path_part(name)}/restore", pack, **params)
     try:
-        # After a full copy, this only records the baseline against which later deploys detect edits.
+        # After a full copy, this sync only records the baseline against which later deploys detect edits.
         index = await trio.to_thread.run_sync(index_folder, folder)
         await send_edits(client, name, folder, index, () if is_whole else index.entries)
     except (OSError, ApiError) as error:

@@ -149,8 +149,8 @@ def update_folders(
 def _add_folder_changes(answer: dict[str, Any], volumes: Mapping[str, str], restarted: Collection[str]) -> list[str]:
     """Add the folder sync's effects to the deploy response `answer`, in place.
 
-    Volumes get their change from `volumes`. Otherwise unchanged apps in `restarted` are marked as restarted, and their
-    names are returned.
+    Each volume in `volumes` gets the change given there. Apps in `restarted` that have no other change are marked as
+    restarted, and their names are returned.
     """
     names = []
     for change in answer["objects"]:
@@ -175,7 +175,8 @@ def _send_deploy(
     source: dict[str, Any] | None = None,
 ) -> dict[str, Any]:
     body: dict[str, Any] = {"compose": project.deployed_document, "source": source, "dry_run": dry_run, **fields}
-    # The last stage repeats the first, which already resolved the tags and reported the warnings.
+    # On older clusters, a deploy is sent in two stages. The last stage repeats the first, which already resolved the
+    # tags and reported the warnings.
     if fields.get("stage") == "last":
         pull, report = False, ignore
     # Omit unset fields, because older versions reject both null and `pull`.

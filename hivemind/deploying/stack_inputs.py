@@ -16,7 +16,8 @@ from hivemind.deploying.connection import Connection
 class StackInputs(Struct, frozen=True):
     """The response of ``GET /stacks/NAME/variables``.
 
-    `has_own_files` is None if the cluster does not report it.
+    `has_own_files` says whether the stack was deployed from the user's files rather than from a generated compose file.
+    It is None if the cluster does not report this.
     """
 
     variables: dict[str, str] = {}

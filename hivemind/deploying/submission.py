@@ -42,7 +42,8 @@ class Submission(Struct, frozen=True):
 
     Attributes:
         response: the API's response, unmodified.
-        finish: a function that sends the deploy's last stage. It is set only below feature level 6.
+        finish: a function that sends the second of two requests. It is set only for older clusters (below feature level
+            6), which take an atomic deploy in two stages.
     """
 
     stack: str

@@ -37,10 +37,8 @@ async def watch_deploy(
 ) -> StackDeploy:
     """Wait until the deploy ends, a rollout is paused, or `timeout_s` passes without progress.
 
-    Return the deploy.
-
-    Progress means a new stage, or a service or replica becoming ready for the first time in a stage. Requests are
-    retried during outages for as long as the timeout allows.
+    Returns the deploy's latest state. Progress means a new stage, or a service or replica becoming ready for the first
+    time in a stage. Requests are retried during outages for as long as the timeout allows.
 
     Raises:
         ClientError: the cluster rejects the request, or is unavailable when the timeout expires.

@@ -15,7 +15,7 @@ from runtime.container_gateway.logs import LogRequest
 BUFFER_WAIT_TIMEOUT_S = 1.0
 """How long to wait for space in the export buffer.
 
-Then the log stream is closed, so that the engine is not blocked.
+After this time the container's log stream is closed, so that the container engine is not blocked.
 """
 _ROUNDING_S = 1e-5
 """A rounding margin: a float holds the engine's nanosecond timestamps only to a quarter of a microsecond."""

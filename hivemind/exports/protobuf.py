@@ -1,6 +1,6 @@
 """A minimal protobuf encoder and decoder for OTLP.
 
-The official library would cost 20 MB and a third of a second.
+The official library would add 20 MB of memory and a third of a second of import time.
 """
 
 from __future__ import annotations

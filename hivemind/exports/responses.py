@@ -23,7 +23,7 @@ PROTOBUF = "application/x-protobuf"
 PERMANENT_STATUSES = frozenset({400, 422})
 """The statuses that reject items permanently, so that a retry is pointless."""
 OTLP_PERMANENT_STATUSES = PERMANENT_STATUSES | {500}
-"""The same for OTLP.
+"""The statuses with which an OTLP receiver rejects items permanently.
 
 The OpenTelemetry Collector returns 500 for permanent errors and 503 for temporary ones.
 """

@@ -49,7 +49,7 @@ class Span(Struct, frozen=True, kw_only=True):
 def read_traceparent(header: str | None) -> tuple[SpanId, bool] | None:
     """Parse a W3C traceparent header into the client's span ID and its sampled flag.
 
-    Return None if it is invalid.
+    Returns None if the header is missing or invalid.
     """
     match = None if header is None else _TRACEPARENT.fullmatch(header.strip())
     if match is None or match[1] == "0" * 32 or match[2] == "0" * 16:

@@ -44,7 +44,8 @@ _HOOK_START_TIMEOUT_S = 600.0
 _SCRIPT_KEYS = ("command", "args", "data", "stringData")
 """The keys under which manifests and values contain scripts.
 
-There, ``${BRANCH}`` may be a container's own variable.
+In a script, ``${BRANCH}`` may mean the container's own variable, so the Git commit's variables are not substituted
+there.
 """
 _OTHER_FORMATS = {"helm": "the chart", "kubernetes": "the Kubernetes manifests"}
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
@@ -274,9 +275,8 @@ def _find_submitted_deploy(connection: OutputConnection, request: DeployRequest)
 def substitute_variables(value: Any, variables: Mapping[str, str], defaults: Mapping[str, str] = {}) -> Any:
     """Substitute ``${NAME}`` in all strings of a parsed document.
 
-    Unknown names are kept, for container scripts.
-
-    `defaults` are additional variables that the user did not set. They are not substituted in scripts.
+    References to unknown names are left unchanged, because scripts in containers may use them. `defaults` are
+    additional variables that the user did not set, and are not substituted in scripts.
     """
 
     def replace(found: re.Match[str]) -> str:

@@ -30,7 +30,7 @@ _MIN_FREE_MIB = 400
 _PREPARE_TIMEOUT_S = 540.0
 """The timeout for download and unpacking.
 
-It is below `BEGIN_SWAP`'s, so no swap starts after its caller gave up.
+It is shorter than the timeout of the `BEGIN_SWAP` call, so that no upgrade starts after its caller has given up.
 """
 _HERE = Path(__file__).parent
 

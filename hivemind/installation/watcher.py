@@ -46,7 +46,8 @@ By then, all its components have done some work.
 MOST_TRIALS = 2
 """The maximum number of interrupted trials.
 
-One power cut is bad luck, but the new version may be causing a second.
+A trial is an attempt to run the new version. One interruption may be a power cut, but a second may be caused by the new
+version.
 """
 _COMMAND_S = 120.0
 _LOOK_S = 0.5
@@ -257,8 +258,8 @@ class Watcher:
         except (SwapError, OSError) as error:
             log = self._read_log(record, error.output if isinstance(error, SwapError) else "")
             record = replace(record, state=ROLLING_BACK, reason=str(error), log=log)
-            # The new version may have filled the disk. The rollback needs no space, and saving its own record raises
-            # the error again.
+            # The new version may have filled the disk, so ignore a failure to save. The rollback needs no space, and it
+            # raises the error again when it saves its own record.
             with suppress(OSError):
                 self._save(record)
             return record

@@ -51,8 +51,8 @@ POLL_INTERVAL_S = 0.5
 async def negotiate_bootstrap(config: DaemonConfig, node_id: str, join_secret: str) -> AsyncIterator[Bootstrap | Join]:
     """Wait until it is decided whether this machine creates the cluster or joins it, and yield the decision.
 
-    Inside the block, this machine keeps responding to the others as a machine without a cluster, because the
-    bootstrapping machine may lose its data and ask again.
+    Inside the block, this machine keeps responding to the others as a machine without a cluster, because the machine
+    that creates the cluster may lose its data and query the others again.
 
     Raises:
         StartupError: the other machines have different settings, or the peer port is in use. May be wrapped in an

@@ -54,7 +54,7 @@ async def refuse_clone(identity: Identity, claim: Claim, data_dir: Path, nodes: 
     """
     recorded = await trio.to_thread.run_sync(_read_refusal, data_dir)
     while True:
-        # A known clone still contacts the members, so that the alert is raised again for as long as it exists.
+        # A known clone still contacts the members, so that the alert is raised again for as long as the clone exists.
         refusal = await _check_with_peers(identity, claim, nodes)
         if isinstance(refusal, NodeDuplicated):
             await exit_as_duplicate(data_dir, refusal.reason)

@@ -135,7 +135,8 @@ class LeaveHandler:
             log.warning("leaving_undrained", tasks=[task.id for task in self._fsm.state.list_node_tasks(self._node_id)])
         await self._hand_over()
         await self._transfer_leadership()
-        # Check again: a writer whose mirror is on this node may have been lost in the meantime.
+        # Check again: another node may have been lost in the meantime, leaving this node with the only copy of a
+        # volume.
         return await self._until_volumes_moved()
 
     async def _until_volumes_moved(self) -> bool:
@@ -168,7 +169,8 @@ class LeaveHandler:
     def _list_holds(self) -> list[Hold]:
         """Return the volumes and operations that keep this node from leaving.
 
-        A mirror that no other node can replace does not block leaving, because its writer has the data.
+        A mirror that no other node can replace does not block leaving, because the volume's writer node still has the
+        data.
         """
         state = self._fsm.state
         if self._node_id not in state.nodes or not self._has_others():

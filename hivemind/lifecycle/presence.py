@@ -75,7 +75,8 @@ class Presence:
     ) -> None:
         """Report this node as ready once its API is serving and its local state has caught up.
 
-        A bootstrapping node first creates the cluster, and a restored node first adds itself to the cluster.
+        A bootstrapping node first creates the cluster, and a node restored from a backup first adds itself to the
+        cluster.
 
         Raises:
             StartupError: the cluster rejects this node.

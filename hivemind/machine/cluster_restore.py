@@ -30,12 +30,12 @@ def restore_cluster(
     rehearsal: bool,
     reset_admin: bool,
 ) -> RestoreSummary:
-    """Create the first node in `data_dir`, replacing an unused node.
+    """Set up the restored cluster's first node in `data_dir`, replacing any unused node there.
 
-    Its daemon then restores the stacks from `target`.
+    The node's daemon later restores the stacks from `target`.
 
     Raises:
-        backup_file.PROBLEMS, ServiceError, AlreadyRunning, StartupError: `data_dir` cannot be used.
+        backup_file.BACKUP_ERRORS, ServiceError, AlreadyRunning, StartupError: `data_dir` cannot be used.
     """
     before, keys = plan.image.state, MemberKeys(lambda: plan.saved.member_keys)
     if isinstance(target, S3Target) and secret_key is not None:

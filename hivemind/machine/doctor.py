@@ -130,9 +130,9 @@ def _describe_port_owner(bind: str, port: int, protocol: str) -> str:
 
 
 async def _check_engine(config: DaemonConfig) -> tuple[list[Finding], str]:
-    """Check the container engine.
+    """Check the container engine, and return the findings and Docker's address.
 
-    Return the findings, and Docker's address, or "" if it is unused or unreachable.
+    The address is "" if Docker is unused or unreachable.
     """
     if config.runtime == "process":
         return [Finding("engine", Level.OK, "process: commands run on the machine itself, without containers")], ""

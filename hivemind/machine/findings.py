@@ -200,7 +200,7 @@ def evaluate_sync_latency(place: str, sync_s: float | None) -> list[Finding]:
 def evaluate_proxy(version: str, problem: str = "") -> Finding:
     """Report whether HAProxy is usable.
 
-    `version` is the output of `haproxy -v`, or "" if `problem` prevented it.
+    `version` is the output of `haproxy -v`, or "" if that command failed, in which case `problem` is the error.
     """
     found = re.search(r"version (\d+)\.(\d+)\S*", version)
     if found is None:

@@ -1,4 +1,4 @@
-"""Check for `hivemind doctor` how the daemon is protected from containers: OOM score and reservations."""
+"""The `hivemind doctor` checks of the daemon's protection from containers: OOM score, reserved resources."""
 
 from __future__ import annotations
 

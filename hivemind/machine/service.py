@@ -88,9 +88,7 @@ def stop_daemon(pid: int) -> None:
 def uninstall() -> None:
     """Stop the service, its standby DNS server and its keepalived, and remove the unit.
 
-    Settings and data are kept.
-
-    If the node is leaving its cluster, wait for that to finish first.
+    Settings and data are kept. If the node is leaving its cluster, wait for that to finish first.
 
     Raises:
         ServiceError: there is no unit, or systemd could not stop it.

@@ -6,7 +6,7 @@ host/             the daemon's view of its machine: container engine, hardware, 
 monitors/         monitors that raise alerts about this node, and its metrics
 assembly.py       builds a node's core (Raft, state machine and peer channel), and then its gossip membership
 core.py           the core services that all components depend on, such as Raft and the state machine
-daemon.py         runs a node: starts its components in order, and stops them on request or after leaving the cluster
+daemon.py         runs a node: starts its components in order, and stops them on request or after the node has left
 data_values.py    provides the values of secrets and config files to this node's containers
 heap.py           tunes the daemon's two memory managers: glibc's malloc and Python's garbage collector
 process.py        the entry point: sets up logging, signals, the engine and the node's identity, then runs the node

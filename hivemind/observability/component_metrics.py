@@ -12,7 +12,7 @@ from runtime.supervision.failures import Failures
 
 
 def collect_component_metrics(failures: Failures) -> Source:
-    """Return a metrics source for each component's error count, and its number of currently failing units."""
+    """Return a metrics source for each component's error count and its number of currently failing subtasks."""
 
     def collect() -> Iterator[Metric]:
         failing = GaugeMetricFamily("hivemind_part_failing", "Units of a component that are failing", labels=["part"])

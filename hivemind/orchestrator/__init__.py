@@ -1,11 +1,11 @@
 """Scheduling and reconciliation on the Raft leader: which replicas and runs exist, and on which nodes.
 
-Reconcilers are pure functions `plan(state, …) -> commands` that return nothing if nothing must change. The subpackages
-group them by topic, and the modules of this folder are the loop that runs them. The volumes and stacks packages, and
-the watch of floating addresses, have loops of their own.
+A reconciler is a pure planning function that takes the cluster state and returns commands, or none if nothing must
+change. The subpackages group them by topic, and the modules of this folder are the loop that runs them. The volumes and
+stacks packages, and the monitor of floating IP addresses, have loops of their own.
 
-If a replica has no node, the filters in scheduler/filters.py usually have rejected all nodes. They produce the message
-that users read.
+If a replica has no node, the filters in scheduler/filters.py usually have rejected all nodes. Those filters also
+produce the explanation that users see.
 
 alerts/           alerts that the leader derives from the cluster state
 apps/             reconcilers that bring each app to its desired replicas: scaling, rollouts, hooks and dependencies

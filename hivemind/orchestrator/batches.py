@@ -8,7 +8,10 @@ from typing import TypeVar
 T = TypeVar("T")
 
 TASKS_PER_COMMAND = 200
-"""Applying takes 30 µs per task, or 50 µs on a busy machine: 6 to 10 ms per command, on all nodes at once."""
+"""Maximum number of tasks in one command.
+
+Applying takes 30 µs per task, or 50 µs on a busy machine: 6 to 10 ms per command, on all nodes at once.
+"""
 
 
 def batched(items: list[T]) -> Iterator[list[T]]:

@@ -20,10 +20,10 @@ class OrchestratorConfig(Struct, frozen=True, kw_only=True):
         voter_grace_s: how long a lost voter keeps its vote. Long enough for a reboot of a virtual machine.
         settle_s: after a mass loss of nodes, rescheduling resumes once no node has changed its status for this long.
             About two suspicion timeouts, so that all nodes that went down together are known.
-        batch_window_s: the minimum time between two planning rounds. Reports of containers that start together arrive
-            within it, and users do not notice it.
-        cpu_read_s: the poll interval for the CPU counters of autoscaled apps. A reading costs their nodes about 1 ms
-            per replica, and a change shows after two readings.
+        batch_window_s: the minimum time between two planning rounds. It is long enough to batch the reports of
+            containers that start together, and too short for users to notice.
+        cpu_read_s: the poll interval for the CPU counters of autoscaled apps. A reading costs a node about 1 ms per
+            replica, and a change in load is detected after two readings.
         deploy_watch_s: how long new replicas must keep running before their deployment is complete; 0 disables this.
         retry_pause_s: the delay after a proposal that failed or was refused.
     """

@@ -30,7 +30,7 @@ class Deps:
         self_id: this node's id.
         fsm: this node's replica of the state.
         proposer: submits to this node's Raft only, so that the plans of a deposed leader are not committed.
-        wall_s: Unix time.
+        wall_s: a function that returns the current Unix time.
     """
 
     self_id: str

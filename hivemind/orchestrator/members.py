@@ -44,5 +44,5 @@ class MemberSource(Protocol):
         ...
 
     async def changed(self) -> None:
-        """Wait until a view changes."""
+        """Wait until any member's gossip state changes."""
         ...

@@ -2,7 +2,7 @@
 
 The goal is that a round's cost depends on what has changed, not on the size of the cluster. A round runs the stages in
 order, each on the state produced by the earlier stages' commands. Every stage keeps its own record of what it has seen,
-and no stage changes another's: see `ChangedNames`.
+and no stage changes another stage's record: see `ChangedNames`.
 """
 
 from __future__ import annotations
@@ -63,8 +63,9 @@ _Plan = TypeVar("_Plan")
 class ReconcilerCall(Struct, frozen=True):
     """One pending call of a reconciler.
 
-    A large call runs in a worker thread while the round waits for it, so `make` must read only immutable values. `size`
-    estimates how many nodes and tasks it examines; an app counts as `SIZE_OF_APP` tasks.
+    A large call runs in a worker thread while the round waits for it, so the function `make`, which computes the
+    commands, must read only immutable values. `size` estimates how many nodes and tasks it examines; an app counts as
+    `SIZE_OF_APP` tasks.
     """
 
     name: str
@@ -73,7 +74,10 @@ class ReconcilerCall(Struct, frozen=True):
 
 
 Stage = Callable[[State, float, float], ReconcilerCall | None]
-"""Takes the state, the event loop time and Unix time. Returns None if the stage has nothing to examine."""
+"""A function that prepares one stage's reconciler call from the state, the event loop time and Unix time.
+
+It returns None if the stage has nothing to examine.
+"""
 
 
 class Plans:
@@ -389,7 +393,10 @@ class Plans:
 def _plan_expiries(
     plan: Callable[[State, float, Steps], tuple[_Plan, float]], state: State, wall_s: float
 ) -> tuple[_Plan, float]:
-    """Run an expiry planner with the time that has certainly been reached. Retry soon if the clock is untrusted."""
+    """Run a planner that expires objects, giving it a time that has certainly passed even if the clock is wrong.
+
+    Return its commands and the time of its next run. While the clock is untrusted, that run is scheduled soon.
+    """
     expiry_s = clock.expiry_s(wall_s)
     commands, due_s = plan(state, expiry_s, clock.get_steps())
     return commands, due_s if expiry_s == wall_s else wall_s + clock.UNTRUSTED_CLOCK_POLL_S
@@ -411,7 +418,9 @@ def _plan_each(
 
 
 def _plan_unplaced(state: State, plan: Callable[[State], T]) -> T:
-    """Return `plan(state)`, hiding the unplaced tasks of any app that makes it raise. Those stay unplaced."""
+    """Return `plan(state)`, leaving out the unplaced tasks of any app for which it raises. Those tasks stay
+    unplaced.
+    """
     unplaced = state.unplaced_task_ids
     apps = {state.tasks[task_id].app for task_id in unplaced}
 

@@ -60,10 +60,10 @@ HAND_OVER_TIMEOUT_S = 2.0
 
 
 class _HealthyNodesCache(Struct, frozen=True):
-    """The cached finding that all nodes are ready, unsuspected and without conditions, and the voters are right.
+    """The cached finding that all nodes are ready, unsuspected and without conditions, and no voter must change.
 
-    It holds until `nodes` or `cluster` changes, until anything but a log entry wakes the leader, or until `until_s`
-    (event loop time). `deadline_s` is when the nodes need a round even if nothing happens.
+    The finding is valid until `nodes` or `cluster` changes, until an event other than a log entry wakes the leader, or
+    until `until_s` (event loop time). `deadline_s` is when the nodes need a round even if nothing happens.
     """
 
     nodes: Map[str, Node]
@@ -246,7 +246,7 @@ class Term:
         self._wake()
 
     def _awaits_nodes(self) -> bool:
-        """Return whether the nodes need a round every RECHECK_S."""
+        """Return whether a pending node or voter change requires polling every `RECHECK_S`."""
         state, evidence = self._deps.fsm.state, self._observer.evidence(trio.current_time())
         return (
             mass_loss.pauses_rescheduling(state)

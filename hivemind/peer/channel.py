@@ -109,7 +109,7 @@ class PeerChannel:
     def serve_vouch(self, handler: JoinHandler) -> None:
         """Register the handler that proves knowledge of the shared secret to nodes without a certificate.
 
-        See `vouch`.
+        See the `shared_secret_auth` module.
         """
         self._services.vouch = handler
 
@@ -169,8 +169,8 @@ class PeerChannel:
         """Call a service on another node or on this one, and return its response.
 
         A remote node first waits until it has applied the log up to `index`. Calls with an `index`, which include all
-        node operations, survive connection resets. Other calls, such as forwarded writes and probes, are frequent and
-        are retried by their callers.
+        calls made through `Nodes`, are resumed after a connection reset. Other calls, such as forwarded writes and
+        probes, are frequent and are retried by their callers.
 
         Raises:
             PeerUnreachable: the connection failed or was lost. If `ambiguous`, the call may have been handled.

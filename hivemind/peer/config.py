@@ -69,7 +69,7 @@ class PeerConfig(msgspec.Struct, frozen=True):
         """The ping interval of an idle link.
 
         It is longer than the normal interval, because every node has idle links to the voters that are not the leader,
-        and each voter must respond to all of their pings. In every version, the server waits four times
-        `link_silence_s`.
+        and each voter must respond to all of their pings. The server closes a silent link only after four times
+        `link_silence_s`, in every Hivemind version.
         """
         return 2 * self.link_silence_s

@@ -62,7 +62,7 @@ class Connection:
         self._counters.bytes_out += len(frames)
 
     def sending(self, data: Bytes) -> Steps[None]:
-        """Return the steps that send a `Data` message from a worker thread. Raises `ConnectionLost`.
+        """Return a generator of I/O steps that sends a `Data` message from a worker thread. Raises `ConnectionLost`.
 
         No other task may use this connection in the meantime.
         """
@@ -101,7 +101,7 @@ class Connection:
         return self._decode(self._received.popleft())
 
     def receiving(self) -> Steps[Message | None]:
-        """Return the steps that receive a message in a worker thread, like `receive`.
+        """Return a generator of I/O steps that receives a message in a worker thread, like `receive`.
 
         No other task may use this connection in the meantime.
         """

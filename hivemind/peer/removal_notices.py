@@ -21,5 +21,8 @@ class RemovalNotices:
             self._since_s = now_s
 
     def refused_for_s(self, now_s: float) -> float:
-        """Return for how many seconds every handshake has been rejected this way, or 0 if the latest was accepted."""
+        """Return for how many seconds all handshakes have been rejected because this node was removed.
+
+        Return 0 if the latest handshake was accepted.
+        """
         return 0.0 if self._since_s is None else now_s - self._since_s

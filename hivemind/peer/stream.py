@@ -46,7 +46,10 @@ class PeerStream:
             await self._send(Data(bytes(data[start : start + self._chunk_bytes])))
 
     def sending(self, data: Bytes) -> Steps[None]:
-        """Return the steps that send bulk data from a worker thread. No other task may use the stream meanwhile."""
+        """Return a generator of I/O steps that sends bulk data from a worker thread.
+
+        No other task may use the stream meanwhile.
+        """
         if self._sent_eof:
             raise trio.ClosedResourceError("the end of this stream was already sent")
         view = memoryview(data)
@@ -71,7 +74,10 @@ class PeerStream:
         return b""
 
     def receiving(self) -> Steps[bytes]:
-        """Return the steps that receive bulk data in a worker thread. No other task may use the stream meanwhile."""
+        """Return a generator of I/O steps that receives bulk data in a worker thread.
+
+        No other task may use the stream meanwhile.
+        """
         while not self._got_eof:
             try:
                 message = yield from self._duplex.receiving()

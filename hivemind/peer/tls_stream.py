@@ -101,7 +101,7 @@ class TlsStream(trio.abc.AsyncResource):
         await in_event_loop(self.sending(data))
 
     def sending(self, data: Bytes, head: bytes = b"") -> Steps[None]:
-        """Return the steps that send `head` and `data` after all earlier data.
+        """Return a generator of I/O steps that sends `head` and `data` after all earlier data.
 
         If the steps run in a worker thread, no other task may use this connection meanwhile. Raises BrokenResourceError
         or ClosedResourceError.
@@ -141,7 +141,10 @@ class TlsStream(trio.abc.AsyncResource):
             self._feed(await self._read(expected_bytes - _RECORD_BYTES))
 
     def receiving(self, expected_bytes: int = 1) -> Steps[bytes]:
-        """Return the steps of `receive_some` for a worker thread. No other task may use this connection meanwhile."""
+        """Like `receive_some`, but return a generator of I/O steps to run in a worker thread.
+
+        No other task may use this connection meanwhile.
+        """
         while not (data := self._decrypt()) and not self._ended:
             wanted_bytes = min(max(1, expected_bytes - _RECORD_BYTES), _AT_ONCE_BYTES)
             yield Wait(self._socket, wanted_bytes=wanted_bytes, gather_s=_GATHER_S)

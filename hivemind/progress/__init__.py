@@ -1,23 +1,24 @@
-"""Waits for deploys and prints their progress, for the command line and for the process of a git run.
+"""Wait for deploys and other operations, and print their progress, for the CLI and the Git deploy worker.
 
-A wait that fails prints the reason, and exits or raises. The waits also work outside a CLI command.
+If an operation fails, the waiting function prints the reason, and exits or raises. These functions also work outside a
+CLI command.
 
 app_progress.py         waits for the replicas of an app
 backup_progress.py      waits for the backups of stacks
-changes.py              shows what a deploy has changed, and waits for it
-connection.py           the interface that these waits need from their caller
-database_passwords.py   waits until an added database and its clients have its new password
-deployment_progress.py  waits for a deployment and for the replicas that it started, or undoes it
+changes.py              shows what a deploy has changed, and waits for the changes to take effect
+connection.py           the cluster connection interface that these functions need
+database_passwords.py   waits until a stack's database and its client apps use a new password
+deployment_progress.py  waits for an app's deployment and its new replicas, or rolls the deployment back
 diagnosis.py            explains why an app's containers are not serving
-events.py               prints the progress that the deploy library reports
-older_clusters.py       coordinates a stack deploy on a cluster below feature level 6
+events.py               prints the progress events that the deploy library reports
+older_clusters.py       coordinates a stack deploy on an older cluster (below feature level 6)
 polling.py              polls the API until a condition holds
 restore_progress.py     waits for the restore of a stack
-release_progress.py     waits for the hooks of a release
+release_progress.py     waits for the hooks of a Helm release
 replication.py          waits until volumes are in the storage pool and replicated
 rollout_progress.py     waits for the steps of a deployment, and shows them
 run_progress.py         waits for the run of a job
-root_cause.py           prints the root cause of a failed deploy, and groups its alerts
-service_lines.py        shows the progress of each service of a deploy, at a terminal or in a pipe
+root_cause.py           prints the root cause of a failed deploy, and groups the alerts that it caused
+service_lines.py        shows a status line for each service of a deploy, on a terminal or in a pipe
 stack_progress.py       waits for a stack deploy, and prints its progress and its result
 """

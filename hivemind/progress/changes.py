@@ -19,7 +19,7 @@ CREDENTIAL = re.compile(
 )
 """Matches ``FIELD=VALUE`` strings that look like credentials, to keep them off screens and CI logs."""
 PUBLIC = re.compile(r"^(VITE|NEXT_PUBLIC|REACT_APP|PUBLIC|NUXT_PUBLIC|GATSBY|VUE_APP)_")
-"""The names of variables that bundlers publish."""
+"""Matches the names of variables that front-end bundlers expose to browsers, and that are therefore not secret."""
 
 
 def looks_secret(name: str, value: str) -> bool:
@@ -70,5 +70,5 @@ def wait_for_app_change(connection: OutputConnection, change: dict[str, Any], ti
 
 
 def warn_of_new_app(connection: OutputConnection, name: str) -> None:
-    """Print the warnings of an app that has just started, when the volumes of its image are finally known."""
+    """Print the warnings of an app that has just started. Only then are the volumes of its image known."""
     print_warnings(connection.output, connection.ask(lambda client: client.get(f"/apps/{path_part(name)}")))

@@ -24,7 +24,10 @@ def wait_for_deployment(connection: OutputConnection, deployment_id: str, timeou
 
 
 def undo_deployment(connection: OutputConnection, deployment_id: str) -> None:
-    """Roll back a deployment unless it has ended, and wait, since the app accepts no changes until then."""
+    """Roll back a deployment unless it has ended, and wait for the rollback to finish.
+
+    The wait is needed because the app accepts no changes until then.
+    """
     path = f"/deployments/{deployment_id}"
 
     def has_ended() -> bool:

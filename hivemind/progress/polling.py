@@ -19,7 +19,10 @@ _POLL_INTERVAL_S = 0.7
 
 
 class Undecided(SystemExit):
-    """Exits from a wait whose operation may still succeed: after a timeout, or if a user must act."""
+    """A SystemExit raised when a wait ends but the operation may still succeed.
+
+    That happens after a timeout, or if the operation needs a user's decision.
+    """
 
 
 async def poll_until(look: Callable[[], Awaitable[bool]], timeout_s: float = math.inf) -> None:

@@ -27,7 +27,7 @@ _MARKS: dict[str, Mark] = {"ready": "good", "failed": "bad", "paused": "quiet"}
 _SERVICES = ("app", "job")
 _DONE = {"create": "created", "update": "updated", "delete": "deleted"}
 _BRIEF_STEPS = re.compile(r"(starting|stopping|restarting|updating|deployment \w+)( \(.*\))?")
-"""Matches the short steps before and after a rollout, which are not printed once the service has a line."""
+"""Matches the brief steps before and after a rollout. They are skipped once anything was printed for the service."""
 _EXIT = re.compile(r"(?:^|(?<=; ))exited with code [1-9]\d*")
 _NUMBER = re.compile(r"(\d+ of \d+)|\d+")
 _COUNTS = re.compile(r"\d+ of \d+")
@@ -90,7 +90,8 @@ class ServiceLines:
         stage = _STAGES.get(deploy.status, "")
         if deploy.adoption is not None:
             stage = _ADOPTION_STAGES.get(deploy.status, stage)
-        # While the deploy waits for its services, their lines say so. Otherwise the message has the reason.
+        # While the deploy waits for its services, their status lines show that. Otherwise the deploy's message gives
+        # the reason for the wait.
         is_waiting = not deploy.is_final and deploy.cause is None
         if is_waiting and all(each.state == "ready" for each in deploy.services):
             stage = ": ".join(filter(None, (stage, deploy.message)))

@@ -1,7 +1,7 @@
 """Rolling reboots, one machine at a time: drain, reboot, wait, activate.
 
-A run's progress is in the replicated state and the leader drives it, so it survives the reboot of any node. A reboot
-request names the machine's current boot ID, which makes it idempotent.
+A rolling reboot's progress is in the replicated state and the leader drives it, so it survives the reboot of any node.
+A reboot request names the machine's current boot ID, which makes it idempotent.
 
 machine.py  runs on every node: reports the boot ID, and executes the reboot command
 downtime.py  predicts the downtime that rebooting a node would cause

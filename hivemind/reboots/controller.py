@@ -33,7 +33,7 @@ _POLL_INTERVAL_S = 1.0
 _NEW_LEADER_GRACE_S = 60.0
 """The grace period after a leader change, during which no stage times out.
 
-A single node becomes the leader shortly before it is ready again.
+In a single-node cluster, the rebooted node becomes the leader shortly before it is ready again.
 """
 
 
@@ -125,7 +125,7 @@ class RebootController:
 def _list_up(state: State, voters: Collection[str], machines: Mapping[str, MachineStatus]) -> frozenset[str]:
     """Return the ready nodes, except voters that did not respond.
 
-    The replicated state detects a loss seconds later.
+    Responses are checked because the replicated state shows a lost node only several seconds later.
     """
     ready = (node.id for node in state.nodes.values() if node.status is NodeStatus.READY)
     return frozenset(node_id for node_id in ready if node_id in machines or node_id not in voters)

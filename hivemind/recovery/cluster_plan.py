@@ -186,10 +186,10 @@ async def _predates_stack(repository: Repository, state: State, point: RecoveryP
 def _needs_specs_from_point(
     state: State, point: RecoveryPoint, volumes: Sequence[VolumeRestore], blobs: Collection[str]
 ) -> bool:
-    """Return whether to use the recovery point's specs and secrets, because the state's newer ones may not fit.
+    """Return whether to restore the recovery point's specs and secrets instead of the saved state's newer ones.
 
-    They may not work with the restored data, or their images may be missing. A database that replays its WAL has the
-    later migrations and passwords, and so needs the newer ones.
+    The newer specs may not work with the older data, or their images may be missing. However, a database that replays
+    its WAL regains its later migrations and passwords, and so needs the newer specs.
     """
     if not list_workloads(state, point.name):
         return False  # The user has removed the stack, and kept its volumes.

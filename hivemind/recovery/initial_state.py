@@ -144,10 +144,8 @@ def _suspend_schedules(draft: Draft) -> None:
 def merge_labels(state: State) -> dict[str, str]:
     """Merge the labels of all lost nodes for the single node that replaces them.
 
-    The first node wins a conflict.
-
-    Hivemind's own labels can reserve a node for a tenant or weaken its isolation, so they are kept only if all nodes
-    agree.
+    If nodes have different values for a label, the first node by ID wins. Hivemind's own labels can reserve a node for
+    a tenant or weaken its isolation, so they are kept only if all nodes agree.
     """
     nodes = [node.all_labels for _, node in sorted(state.nodes.items(), reverse=True)]
     return {

@@ -15,9 +15,7 @@ from runtime.volumes.backups.store import StoreError
 async def add_project(repository: Repository, point: RecoveryPoint, contents: bytes) -> tuple[RecoveryPoint, str]:
     """Write the project snapshot, and return the updated recovery point and a warning or "".
 
-    Raises StoreUnavailable.
-
-    Hivemind's own restores do not need the snapshot, so the backup succeeds without it.
+    Hivemind's own restores do not need the snapshot, so most errors only produce the warning. Raises StoreUnavailable.
     """
     try:
         files = await StackPoint(repository, point).build_restic_project(contents)

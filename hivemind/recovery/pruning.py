@@ -1,8 +1,8 @@
 """Prune a backup repository from outside its cluster, for a cluster whose own S3 key may not delete.
 
 The cluster keeps running meanwhile. Its newest saved state determines what to keep, and that state's time counts as the
-present: anything started later is kept. The repository's packs are safe for the same reason as when a former leader is
-still pruning.
+present: anything started later is kept. The repository's pack files (bundles of backup data) are protected by the
+mechanism that also makes it safe for a former leader to keep pruning.
 """
 
 from __future__ import annotations
@@ -141,8 +141,8 @@ class _ClusterPrune:
                 await repository.remove_point(point)
             running = get_stack_backup(state, stack).running
             before_s = saved_s if running is None else min(saved_s, running.started_at_s)
-            # Protect all unexpired points, so that a point completed in the meantime, which was never compared with
-            # them, cannot expire them.
+            # Protect all unexpired points. Otherwise a point that was completed in the meantime could make the prune
+            # expire more points than were chosen above.
             protect.update(each.id for each in points if each.id not in expired)
             pruned = await repository.prune(stack, keep, before_s=before_s, protect=protect)
             expired, freed_bytes = pruned.points, pruned.freed_bytes
@@ -207,8 +207,8 @@ def list_expired_wal(
 ) -> list[str]:
     """Return the names of one volume's WAL objects that no base backup needs.
 
-    `lines` are the lineages of the volume's data at the time `saved_s`. A history that may still be current keeps its
-    WAL even without a base backup, because one may be in progress.
+    `lines` are the lineage IDs of the volume's live data at the Unix time `saved_s`. A WAL history that may still be
+    current is kept even without a base backup, because a base backup may be in progress.
     """
     damaged = (each.entry for each in filter(None, map(parse_damage, names)))
     catalog = Catalog(filter(None, map(parse_entry, names)), bases, damaged)

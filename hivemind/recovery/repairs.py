@@ -1,10 +1,8 @@
 """Repair a stopped node by removing an entry from its Raft log, or a row from its state.
 
-All functions block.
-
-The operator runs the repair on each node. It has the same effect on all of them, whatever the length of their logs, and
+The operator runs the repair on each node. It has the same effect on all nodes, whatever the length of their logs, and
 keeps all other entries. A node whose log ends before the repaired position needs no repair, because it catches up from
-the repaired nodes.
+the repaired nodes. All functions block.
 """
 
 from __future__ import annotations

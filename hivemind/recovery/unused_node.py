@@ -26,7 +26,7 @@ def require_unused(data_dir: Path) -> None:
 
     Raises:
         ValueError: the cluster is in use.
-        backup_file.PROBLEMS: its state cannot be read.
+        backup_file.BACKUP_ERRORS: its state cannot be read.
     """
     if not (data_dir / "raft").is_dir():
         if (data_dir / "identity").exists():

@@ -1,6 +1,6 @@
 """The leader's drivers for stack deploys and restores.
 
-They execute the steps that `orchestrator` decides, and apply the same admission checks as the API.
+The drivers execute the steps that the `orchestrator` package decides, and apply the same admission checks as the API.
 
 deploys.py   executes the steps of stack deploys
 restores.py  executes the steps of restores

@@ -140,8 +140,8 @@ class RestoreDriver:
             log.info("restore_step_failed", restore=row.id, step=step.name, reason=error.message)
             # Retry only temporary errors. Any other error ends the restore, so that a stopped stack runs again.
             is_late = step is Step.SWAP and self._deps.now_s() > row.step_at_s + STOP_LIMIT_S
-            # A deploy may still be running until the stack stops, and may delete an object between planning and
-            # validation.
+            # Until the stack is stopped, a concurrent deploy may delete one of its objects between this step's planning
+            # and its validation.
             is_outdated = step is not Step.LOAD_IMAGES and _list_objects(self._fsm.state, row.stack) != seen
             if (isinstance(error, Unavailable | Timeout) or is_outdated) and not is_late:
                 await trio.sleep(RETRY_S)

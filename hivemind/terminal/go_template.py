@@ -22,7 +22,7 @@ from hivemind.terminal.json_path import MISSING_FIELD_HINTS, add_kubernetes_fiel
 class _MissingValue(frozenset[Any]):
     """The value of a missing field, whose own fields are missing too.
 
-    The engine's own marker gets lost in pipelines.
+    The template engine's own marker for missing values is not used, because it gets lost in template pipelines.
     """
 
     def __gotemplate_lookup__(self, name: str) -> Any:

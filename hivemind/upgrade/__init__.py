@@ -1,8 +1,8 @@
 """Rolling cluster upgrades, which bring every node to the Hivemind version of one node, the source.
 
-The source, not the leader, drives the upgrade and stores its record. It is the only node that does not restart, and the
-cluster's feature level may be too low for new rows in the replicated state. `hivemind/installation` upgrades each
-individual machine.
+The source, not the leader, drives the upgrade and stores its record. The reasons are that the source is the only node
+that does not restart, and that older nodes may not support storing the record in the replicated state.
+`hivemind/installation` upgrades each individual machine.
 
 inventory.py  queries all nodes for their installed version
 plan.py      decides which version is newest, what blocks an upgrade, and which node is next; no I/O

@@ -11,9 +11,9 @@ _DEBIAN_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def make_install_command(source: NodeFacts, public_key_pin: str | None) -> str:
-    """Return the shell command that installs the version of `source`.
+    """Return the shell command that installs the version that the node `source` runs.
 
-    `public_key_pin` is None if it has no TLS.
+    `public_key_pin` is None if that node's API does not use TLS.
     """
     host = f"[{source.address}]" if ":" in source.address else source.address
     url = shlex.quote(f"{'https' if public_key_pin else 'http'}://{host}:{source.api_port}/install")

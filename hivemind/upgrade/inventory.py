@@ -15,7 +15,7 @@ from runtime.peers.nodes import Nodes
 async def fetch_cluster_inventory(fsm: StateMachine, raft: RaftNode, nodes: Nodes) -> ClusterInventory:
     """Return the cluster's state and each node's installation.
 
-    Unresponsive nodes are listed, not raised as errors.
+    An unresponsive node causes no error, and is listed in the result's `silent` field.
     """
 
     async def ask(node_id: str) -> Installation | None:

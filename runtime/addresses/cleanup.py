@@ -1,6 +1,6 @@
 """Cleans up the keepalived process, floating addresses and files that a node's daemon leaves behind.
 
-Other programs on the machine can use it after the daemon has exited.
+Other programs on the machine can use this module after the daemon has exited.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Keeps a floating address's open TCP connections alive on the former holder after a handover.
 
-The new holder forwards every packet that does not belong to one of its own connections to the former holder. That node
-keeps the address on its loopback interface, suppresses ARP for it, and replies to the clients directly. The kernel
-removes all of this after `LEASE_S`, so a daemon that dies does not leave a second holder behind. The functions raise
-NftError or OSError.
+The new holder forwards every packet that does not belong to one of its own connections to the former holder. The former
+holder keeps the address on its loopback interface, suppresses ARP for it, and replies to the clients directly. The
+kernel removes all of this after `LEASE_S`, so a daemon that dies does not leave a second holder behind. The functions
+raise NftError or OSError.
 """
 
 from __future__ import annotations

@@ -35,7 +35,10 @@ class Record(Struct, frozen=True):
 
 
 class Controls:
-    """Writes the control files, each only if its content changes. All but the record are described in `vrrp`."""
+    """Writes keepalived's control files, each only if its content changes.
+
+    The files are described in `vrrp`, except for the `Record` that is saved for the next daemon.
+    """
 
     def __init__(self, folder: MemoryFolder) -> None:
         self._folder = folder

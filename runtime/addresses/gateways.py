@@ -15,8 +15,10 @@ log = structlog.get_logger()
 Path = tuple[str, bool]
 """A route to clients: an interface name, and whether the router is the IPv6 one."""
 _INTERVAL_S = 1.0
-"""Three misses take less time than keepalived waits before a takeover, so a router that fails for all nodes moves no
-address.
+"""The interval between pings.
+
+Three missed pings take less time than keepalived waits before a takeover. If a router fails for all nodes, they
+therefore all notice it in time, and no address moves.
 """
 _MISSES = 3
 

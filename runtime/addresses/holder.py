@@ -56,8 +56,8 @@ POLL_S = 1.0
 DAEMON_LEASE_S = 20.0
 """How long a node keeps its addresses after its daemon has crashed or frozen.
 
-Until then, the kernel and HAProxy keep serving with their last configuration. After longer, they would miss replicas
-that have moved.
+Until then, the kernel and HAProxy keep serving with their last configuration. A longer time would let them send traffic
+to replicas that have since moved.
 """
 _PROXY_START_S = 15.0
 """How long HAProxy may take to start for the first domain. Without this grace period, the fastest node would take all
@@ -319,7 +319,7 @@ class AddressHolder:
     def _find_foreign(self, address: str, own: Sequence[OwnAddress]) -> OwnAddress | None:
         """Return the machine's own copy of the address if it has one that this node's keepalived did not add."""
         holding = find_holding(address, own)
-        # Until the record is loaded, any address without a subnet may be keepalived's.
+        # Until the previous daemon's saved state is loaded, any address without a subnet may be keepalived's.
         may_be_ours = address in self._instances or self._nursery is None
         return None if holding is None or (holding.is_single and may_be_ours) else holding
 

@@ -1,8 +1,8 @@
 """Manages the keepalived process that holds floating addresses. It keeps running when the daemon exits.
 
-It has its own configuration and pid files, so a keepalived that the machine's owner runs is not affected. It consists
-of a parent and a child that speaks VRRP. The parent restarts the child if it exits, and the child gives up its
-addresses when the parent exits.
+This keepalived has its own configuration and pid files, so a keepalived that the machine's owner runs is not affected.
+keepalived consists of a parent process and a child process that speaks VRRP. The parent restarts the child if it exits,
+and the child gives up its addresses when the parent exits.
 """
 
 from __future__ import annotations

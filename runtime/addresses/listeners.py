@@ -61,7 +61,7 @@ class AddressChanges:
     async def serve_uncovered(self, listening: Collection[str], serve: Callable[[str], Awaitable[None]]) -> None:
         """Keep `serve(address)` running for each address from `list_uncovered`, until cancelled.
 
-        If it raises OSError, for example because another program has the port, the error is logged and the call is
+        If `serve` raises OSError, for example because another program has the port, the error is logged and the call is
         retried.
         """
         async with trio.open_nursery() as nursery:

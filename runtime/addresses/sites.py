@@ -57,7 +57,7 @@ def list_peers(
 
     Args:
         told: the source addresses that nodes have reported, by node id and floating address. For a node that has
-            reported none, its advertised address is used if that is on the site's link.
+            reported none, its advertised address is used if that is in a subnet of the interface in `site`.
     """
     version = ipaddress.ip_address(address).version
     subnets = [each.address.network for each in own if each.interface == site.interface]

@@ -1,8 +1,8 @@
 """Resets the TCP connections of a floating address after its holder has died.
 
-Otherwise they would hang for as long as their clients only wait for data. The holder regularly reports its open
-connections to the other candidates. Its successor provokes each client into sending a packet (a "tickle ACK"), to which
-the successor's kernel replies with a reset.
+Otherwise a client that is only waiting for data would hang indefinitely. The holder regularly reports its open
+connections to the other candidates. The node that takes over the address provokes each client into sending a packet (a
+"tickle ACK"), to which that node's kernel replies with a reset.
 """
 
 from __future__ import annotations

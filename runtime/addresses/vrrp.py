@@ -48,7 +48,9 @@ class Weight(enum.IntEnum):
     """
 
     SUCCESSOR = 100
-    """The highest priority has the shortest wait after the holder has resigned, so the successor wins."""
+    """Makes the chosen successor win: the node with the highest priority waits the shortest time after the holder
+    resigns.
+    """
     UNWILLING = -10
     NO_DAEMON = -20
     NO_GATEWAY = -40

@@ -35,7 +35,7 @@ _DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
 _CONTAINER_LABELS = ("com.docker.compose.config-hash", _NUMBER_LABEL, _ONE_OFF_LABEL)
 """Labels that compose sets only on its own containers.
 
-An image that compose has built passes the project label on to any container, but none of these.
+Any container started from an image that compose has built inherits the project label, but none of these labels.
 """
 _HOLDER_TIMEOUT_S = 2.0
 _SCAN_TIMEOUT_S = 30.0
@@ -84,7 +84,7 @@ class ProjectSurvey(Struct, frozen=True, kw_only=True):
     Attributes:
         volumes: the directories of the engine's volumes, by name; "" for a volume whose files are not on this machine.
         writers: for each volume name or host path, a running container outside the project that writes to it.
-        images: the registry digests of the containers' images. Only version 0.7 reads this and `writers`.
+        images: the registry digests of the containers' images. Only nodes of version 0.7 read `images` and `writers`.
         neighbours: all other containers on the node, running or not.
         inspections: the inspect data of `containers`, by ID. A node of version 0.7 sends none.
         places: the real path, with symbolic links resolved, of each mounted path, volume name and project directory.

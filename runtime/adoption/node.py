@@ -112,9 +112,9 @@ class NodeAdoptions:
             await self._watch_project(row, row.adoption)
             return
         if row.adoption.stage is AdoptionStage.STOPPING:
-            # The state of the earlier passes is lost, and the site must not stay down while all files are compared
-            # again. The previous daemon may still get the volumes bound, so only the cluster can allow the project to
-            # restart.
+            # The daemon restarted while the project was stopped. The state of the earlier copy passes is lost, and the
+            # site must not stay down while all files are compared again, so abort. The previous daemon's command to
+            # bind the volumes may still commit, so only the cluster can allow the project to restart.
             await retry_until_committed(
                 self._proposer, AbortAdoption(deploy, f"the daemon of node {self._node_id} was restarted")
             )
@@ -127,8 +127,8 @@ class NodeAdoptions:
         log.warning("adoption_failed", stack=row.stack, reason=reason)
         abort = AbortAdoption(deploy, reason[:_MAX_REASON])
         if stopped:
-            # The stack cannot start without our report, so the project can be restored without waiting for the log,
-            # whose disk may be full.
+            # The stack cannot start without our report, so the project can be restored without waiting for the Raft
+            # log, whose disk may be full.
             await retry_until_committed(
                 self._proposer, Batch([abort, RevertAdoption(deploy, await self._restore(stopped))])
             )
@@ -136,7 +136,9 @@ class NodeAdoptions:
             await retry_until_committed(self._proposer, abort)
 
     async def _watch_project(self, row: StackDeploy, adoption: Adoption) -> None:
-        """Roll the deploy back if the project is restarted before the switch, since the copies would lack its writes.
+        """Roll the deploy back if the compose project is restarted before traffic has switched to the stack.
+
+        The copied data would lack the restarted project's writes.
 
         `run` cancels this when the adoption has ended.
         """
@@ -191,7 +193,8 @@ class NodeAdoptions:
     async def _pull_images(self, row: StackDeploy) -> None:
         """Pull the stack's images before the project is stopped.
 
-        A later pull would prolong the downtime, and a failed one would make it pointless.
+        Pulling later would prolong the downtime, and if the pull failed, the project would have been stopped for
+        nothing.
         """
         for spec in filter(None, row.objects.apps.values()):
             for _, each in spec.containers:

@@ -6,7 +6,7 @@ image_archives.py  converts between an engine's image archives and a repository'
 repository/  the encrypted repository of recovery points
 clusters/    the clusters that have written to a repository, and their saved states
 opening.py   opens repositories with the cluster's keys
-checks.py    checks the integrity of a stack's recovery points, for the recorded status
+checks.py    checks the integrity of a stack's recovery points, and summarizes the result
 capture/     captures this node's volumes for a recovery point
 host_paths/  opens and restores the host paths that stacks include in their backups
 restore/     restores volumes to this node

@@ -28,8 +28,8 @@ _MAX_EXPLAINED, _MAX_ORPHANS, _MAX_REASON_CHARACTERS = 50, 1000, 2000
 class CheckProgress(Struct, frozen=True):
     """The progress of a requested check.
 
-    `index` is the Raft log index that contains the results so far. `problem` explains why some are missing, or is "" if
-    none are.
+    `index` is the Raft log index that contains the results so far. `problem` explains why some results are missing, or
+    is "" if none are.
     """
 
     index: int
@@ -72,8 +72,8 @@ async def add_expected(
 ) -> CheckReport:
     """Add the last good backup to a check report that does not include it. Raises StoreError.
 
-    In a restored cluster, that backup may belong to an earlier cluster id, `incarnation`. That is None if the backup's
-    manifest is not listed.
+    In a restored cluster, that backup may have been written under an earlier cluster id. `incarnation` is the id under
+    which its manifest is stored, or None if the manifest is missing.
     """
     damaged = dict(report.damaged)
     if incarnation is None:

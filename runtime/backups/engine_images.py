@@ -52,8 +52,9 @@ _STALL_S = 900.0
 _PULL_S = 600.0
 _DOWNLOAD_S = 3600.0
 _MISS_S = 60.0
-"""How long a failed search for an image in the repository is cached. At first, tasks retry within fractions of a
-second.
+"""How long a failed search for an image in the repository is cached.
+
+Without the cache, a task's first retries would repeat the search within fractions of a second.
 """
 
 

@@ -82,7 +82,7 @@ async def reload_images(
         try:
             await load([version])
         except StoreError as error:
-            # `image held` keeps showing the image as lost.
+            # The command `image held` keeps showing the image as lost.
             log.warning("image_not_restored", image=key, digest=version.digest, reason=str(error))
             is_complete = False
         else:

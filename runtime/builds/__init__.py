@@ -10,5 +10,5 @@ ignore_rules pure: which paths .dockerignore excludes from a build context
 added_dockerfile  marks a Dockerfile that is in a context's archive but is not part of the context
 staging   keeps a build's context on disk until a node reads it
 inputs    prepares the files, named contexts and credentials that BuildKit reads through its session
-credentials  pure: masks build secrets in the log, and keeps layers made with them from other namespaces
+credentials  pure: masks build secrets in the log, and isolates the build cache by namespace
 """

@@ -26,7 +26,7 @@ class PulledBases(Struct, frozen=True, kw_only=True):
         builder_pulls: whether the builder must still check the registries for newer images.
         local_only: whether the builder must be blocked from registries, which it would prefer over the cluster's
             images.
-        held: the ids of the cluster's images, by the names that they must have during the build.
+        held: the ids of the images from the cluster's own registry, by the names that they must have during the build.
         foreign: the same for images of a different architecture than the node's.
     """
 
@@ -67,7 +67,8 @@ class BasePulls:
             return PulledBases(builder_pulls=request.options.pull)
         # With the containerd store, BuildKit asks the registry first (`Resolve` in its util/resolver/pool.go).
         bases = PulledBases(local_only=self._info.has_containerd_store and any(map(self._is_held, special)))
-        # With `pull`, the builder would request all images from registries, and fail on the special ones.
+        # With `pull`, the builder would request all images from registries, and fail on private images and the
+        # cluster's own.
         for image in request.bases if request.options.pull or bases.local_only else special:
             try:
                 found, is_beside = await self._pull_base(image)
@@ -85,9 +86,9 @@ class BasePulls:
         return bases
 
     async def _pull_base(self, image: str) -> tuple[ImageRef, bool]:
-        """Pull a base image, and return it with whether it differs from the image that has that name on the engine.
+        """Pull a base image, and return (image, whether the engine has a different image under that name).
 
-        Containers find their images by the same names and digests, so these must keep pointing at the node's own
+        Containers find their images by the same names and digests, so the names must keep pointing at the node's own
         architecture.
         """
         wanted = self._find_architecture(image)
@@ -111,7 +112,10 @@ class BasePulls:
         return found, is_beside
 
     def _check_architecture(self, image: str, found: ImageRef) -> None:
-        """Refuse a cluster image of the wrong architecture, which BuildKit would skip for a registry's of that name."""
+        """Raise BuildFailed if an image from the cluster's registry has the wrong architecture.
+
+        BuildKit would otherwise skip the image, and use one of the same name from an external registry.
+        """
         wanted, made_for = self._find_architecture(image), architecture(found.architecture)
         if self._engine.has_buildkit and not self._info.has_containerd_store and made_for not in ("", wanted):
             raise BuildFailed(f"{image}, which the cluster holds, is made for {made_for}, and the build needs {wanted}")

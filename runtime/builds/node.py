@@ -145,11 +145,12 @@ class NodeBuilder:
         if not info.limits_memory:
             await show("the steps have no memory limit: this node's engine has no memory controller")
         names = [to_engine_name(self._door.address, request.namespace, image) for image in request.images]
-        # This comes before the checks, which must see the same images that the build will get.
+        # Restore temporarily changed image tags before the checks, which must see the same images that the build will
+        # get.
         await self._pulls.lent_names.restore_tags()
         bases = await BasePulls(engine, info, self._pulls, self._logins, request, show).pull()
-        # If it were stored in the image, the fingerprint would give every edit of the context a new digest, and so
-        # restart containers.
+        # Keep the context's fingerprint label out of the image. It would give every edit of the context a new digest,
+        # and so restart containers.
         labels = dict(request.options.labels)
         made_from = labels.pop(CONTEXT_LABEL, "")
         hosts = scope_hosts(request.options.extra_hosts, request.namespace, request.credentials)

@@ -28,8 +28,9 @@ def choose_build_node(
     """Return the node that should run a build for `namespace`. Raises GatewayError if no node can.
 
     Only the nodes that best suit `platform` are considered; see `choose_builders`. The node that built the current
-    `image` comes first, even if it is busy: only its cache gives unchanged files the same digest, which avoids
-    restarting containers. Otherwise this node, `own_id`, is preferred, unless it `is_busy` and another node can build.
+    `image` comes first, even if it is busy: only that node's build cache produces the same digest for unchanged files,
+    which avoids restarting containers. Otherwise this node, `own_id`, is preferred, unless it `is_busy` and another
+    node can build.
 
     All builds of a tenant with a CPU or memory quota go to one node. Nodes build one image at a time, so that tenant
     cannot occupy all of the cluster's builders.

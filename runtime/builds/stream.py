@@ -1,4 +1,4 @@
-"""The client and server sides of a remote image build: the context is streamed there, and events come back."""
+"""The client and server sides of a remote image build: the client streams the context, and gets events back."""
 
 from __future__ import annotations
 

@@ -84,7 +84,7 @@ class MemoryFolder:
             return self.path
         self.path.mkdir(mode=_MODE, parents=True, exist_ok=True)
         for folder in (self.path.parent, self.path):
-            # # In a world-writable directory, another user may have created the folder first in order to read its
+            # In a world-writable directory, another user may have created the folder first in order to read its
             # contents.
             found = folder.lstat()
             if found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
@@ -92,7 +92,7 @@ class MemoryFolder:
         where = find_mount_point(self.path.stat().st_dev, Path("/proc/self/mountinfo").read_text())
         in_memory = where is not None and where.file_system == "tmpfs"
         if in_memory and where is not None and where.receives:
-            # # The container engine is in another mount namespace, and would not see a tmpfs mounted here.
+            # The container engine is in another mount namespace, and would not see a tmpfs mounted here.
             return self.path
         try:
             _mount(self.path)

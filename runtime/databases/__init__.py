@@ -16,8 +16,8 @@ server        queries and configures the server; `settings` (pure) renders its c
 preconditions pure: the settings that replication and archiving require; `layout` checks the data directory
 postmaster    inspects the server's processes and files without logging in
 positions     pure: WAL positions and WAL file names
-sync_replication  keeps a mirror as the synchronous standby, and keeps the cluster's record of that accurate
-fallback      withdraws that record and unblocks commits while `sync_replication` cannot run
+sync_replication  keeps a mirror as the synchronous standby, and records the standby in the cluster state
+fallback      clears the recorded standby and unblocks commits while `sync_replication` cannot run
 commit_alerts alerts on blocked or unreplicated commits; `waiters` measures how long commits are blocked
 archiving     runs an archiver for each backup schedule, and raises the archive alerts
 archiver      uploads the WAL to the target of one backup schedule
@@ -27,7 +27,7 @@ verification  reads an archive back, and marks the damaged objects
 archive_inventory  lists all archives of a database; `histories` (pure) chooses the WAL history to restore from
 restore       point-in-time recovery into a new volume; `restore_losses` reports what a restore discards
 point_replay  replays the archived WAL on top of a recovery point, when a stack is restored
-upgrade       runs the stages of a major upgrade; `first_start` decides whether to roll it back
+upgrade       runs the stages of a major upgrade; `first_start` decides whether to roll the upgrade back
 conversion    builds a volume for another major version; upgrade_losses.sql finds what is not carried over
 dry_run       test-starts the service's own container on a copy of its data
 workbench     runs the steps of restores and conversions, which workbench.sh implements

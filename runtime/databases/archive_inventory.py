@@ -33,7 +33,7 @@ _MAX_CACHED_FACTS = 1000
 
 @dataclass(frozen=True)
 class Source:
-    """One backup schedule's WAL archive, with its catalog."""
+    """One backup schedule's WAL archive, with the index of its objects."""
 
     schedule: str
     archive: WalArchive
@@ -107,8 +107,9 @@ class ArchiveInspector:
     ) -> ArchiveInventory:
         """Read the archives of `schedules` in parallel and return their inventory.
 
-        `line` is the lineage of the volume's current data. With `is_fresh`, running archivers first upload the newest
-        commits. Otherwise their cached listings are used, because listing a target may take a minute.
+        `line` is the lineage ID of the volume's current data, which changes with each restore or rollback. With
+        `is_fresh`, running archivers first upload the newest commits. Otherwise their cached listings are used, because
+        listing a target may take a minute.
         """
         survey = ArchiveInventory(namespace)
 
@@ -148,7 +149,7 @@ class ArchiveInspector:
         return source, spans
 
     async def _read_facts(self, source: Source, history: History, deadline_s: float) -> BaseFacts | None:
-        """Return the metadata of the newer readable one of the history's last two base backups, or None.
+        """Return the metadata of the history's newest base backup, or else of the previous one, or None.
 
         Read errors are only logged here. A restore reports them if it needs that base backup.
         """

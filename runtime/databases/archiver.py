@@ -76,7 +76,7 @@ class _TargetState:
 
     Attributes:
         position: the WAL position up to which the target has the WAL.
-        has_base: whether the target has a base backup with gap-free WAL from there to `position`.
+        has_base: whether the target has a base backup whose WAL continues without a gap up to `position`.
         is_relisted: whether the target has been listed again since `has_base` was computed.
         until_s: the Unix time up to which all commits are archived. `complete_s` is the same time on trio's clock.
     """
@@ -92,7 +92,8 @@ class _TargetState:
         self.until_s: float | None = None
         self.complete_s = -math.inf
         self.quiet = ""
-        """The server's `WalClockReading.transactions` after the archiver's last marker commit.
+        """The server's `WalClockReading.transactions` after the last marker commit, which the archiver makes before
+        each upload.
 
         It is "" if other transactions ran during that commit. While the server still reports this value, there are no
         new commits to upload.

@@ -109,9 +109,9 @@ class Archiving:
         self._progress: dict[str, _Progress] = {}
         self._ordered_s: dict[str, float] = {}
         self._purposes: dict[str, Hashable] = {}
-        """For each schedule, the target settings and data lineage that its entry in `_ordered_s` applies to.
+        """For each schedule, the target settings and data lineage for which a base backup was last requested.
 
-        `_ordered_s` holds the time when a base backup was last requested.
+        `_ordered_s` holds the time of that request.
         """
 
     @property
@@ -245,7 +245,10 @@ class Archiving:
         await self._reconcile_alert(AlertKind.ARCHIVE_GAP, Severity.WARNING, message)
 
     async def run_alert_loop(self) -> None:
-        """Keep the late-archive alert and record up to date until cancelled, even without a server session."""
+        """Update the late-archive alert and each late archive's progress in the cluster state, until cancelled.
+
+        This also runs while there is no session with the server.
+        """
         while True:
             await trio.sleep(2.0)
             if self._app in self._fsm.state.databases:

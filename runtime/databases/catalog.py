@@ -35,7 +35,7 @@ class History(Struct, frozen=True, order=True):
 
     Attributes:
         owner, line: the IDs of the schedule and of the data's lineage, as in backup names. A restore, a rollback and an
-            undo each start a new line.
+            undo each start a new lineage.
         system: the PostgreSQL system identifier, as in `Facts`.
         key: a fingerprint of the passphrase; "" if the objects are not encrypted.
     """
@@ -131,8 +131,8 @@ Entry = Chunk | Fork | Base
 class Damage(Struct, frozen=True):
     """A marker for an archive entry that verification could not read.
 
-    For a `Base`, the unreadable part may also be its backup. The entry stays in the target, and is used again once it
-    is readable. A marker for a zero-length chunk represents a known gap.
+    For a `Base`, either the object itself or the base backup that it describes is unreadable. The entry stays in the
+    target, and is used again once it is readable. A marker for a zero-length chunk represents a known gap.
     """
 
     entry: Entry

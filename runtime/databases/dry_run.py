@@ -117,7 +117,7 @@ class DryRuns:
     ) -> AsyncIterator[WorkContainer]:
         """Start the service's container and yield it once its server accepts connections.
 
-        Also raises StartFailed.
+        Raises StartFailed if the server exits or does not start in time.
 
         Args:
             observer: a helper container that mounts the same copy, with the server's data directory at `data_path`.

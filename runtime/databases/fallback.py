@@ -1,9 +1,8 @@
 """Turn off synchronous replication for a PostgreSQL server that the daemon cannot supervise.
 
 This applies when the server accepts clients but `SyncReplication`, the standby controller, cannot run for it. Nothing
-then checks the server's settings or reconnects its WAL receiver. The order is the same as in that controller: first the
-cluster removes its record of the confirmed standby, and only then do commits stop waiting. Neither step needs a SQL
-login.
+then checks the server's settings or reconnects its WAL receiver. As in that controller, the standby is first removed
+from the cluster state, and only then do commits stop waiting for the standby. Neither step needs a SQL login.
 """
 
 from __future__ import annotations
@@ -70,8 +69,8 @@ class Fallback:
         seen = await self._process.inspect()
         self.waiters.note(frozenset() if seen is None else seen.waiters)
         if seen is None:
-            # A stopped server acknowledges no commits, so keep the record. A machine that shuts down thus keeps its
-            # failover target.
+            # A stopped server acknowledges no commits, so keep the standby in the cluster state. A machine that shuts
+            # down thus keeps its failover target.
             self.status, self._serving_s = None, math.inf
             return
         self._serving_s = min(self._serving_s, trio.current_time())
@@ -92,7 +91,7 @@ class Fallback:
         return await self._has_engine()
 
     async def _unconfirm(self) -> str:
-        """Mark the stream as unconfirmed but keep it open, so that commits proceed while its receiver lasts.
+        """Mark the WAL stream as unconfirmed but keep it open, so that commits proceed while its receiver runs.
 
         Returns an error message, or "" on success.
         """

@@ -35,7 +35,7 @@ def evaluate_first_start(
     Args:
         tasks: the app's desired replicas.
         is_stopped: whether a user has stopped the app.
-        has_opened: whether a server has opened the new data; None if that is not known.
+        has_opened: whether a server has started on the upgraded data; None if that is not known.
     """
     if is_stopped:
         return "stopped"

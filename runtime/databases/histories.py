@@ -17,7 +17,7 @@ from runtime.databases.catalog import BaseFacts, History
 from runtime.databases.positions import Timeline
 
 PLACEHOLDER_MAX_AGE_S = 86400.0
-"""How long a newly created database is treated as a possible placeholder for data not yet restored."""
+"""How long a new database is assumed to be an empty placeholder for data that is yet to be restored."""
 SLACK_S = 60.0
 """The tolerance when comparing the end times of two archives of the same data, or the clocks of two clusters."""
 
@@ -76,7 +76,10 @@ def _read_creation_s(system: str) -> int:
 
 
 def _map_lineages(pasts: Sequence[_HistorySummary]) -> dict[str, str]:
-    """Map each PostgreSQL system identifier to the first one of its lineage. An upgrade creates a new identifier."""
+    """Map each PostgreSQL system identifier to the oldest identifier of its lineage.
+
+    An upgrade creates a new identifier.
+    """
     roots: dict[str, str] = {}
     for past in sorted(pasts, key=lambda each: each.first_s):
         before = [each for each in pasts if each.first_s < past.first_s and each.writers & past.writers]
@@ -127,10 +130,10 @@ def _choose(pasts: Sequence[_HistorySummary], lineages: dict[str, str], has_data
 
 
 def _find_rewound(top: _HistorySummary, related: Sequence[_HistorySummary]) -> _HistorySummary | None:
-    """Return the history preceding `top` if `top` began from older files of that history, without its WAL.
+    """Return the history before `top` if `top` started from a backup or snapshot of it, without replaying WAL.
 
-    A restore from the archive starts a new timeline, and undoing it returns to the timeline of an earlier history.
-    Neither counts as such a rewind.
+    A restore from the archive starts a new timeline, and undoing a restore returns to the timeline of an earlier
+    history. Neither counts as such a rewind.
     """
     before = sorted((each for each in related if each.first_s < top.first_s), key=lambda each: each.first_s)
     if not before or (previous := before[-1]).system != top.system:

@@ -25,7 +25,7 @@ _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 def explain_layout(seen: Path, volume: Path, directory: str) -> str:
-    """Describe any part of the data directory `seen` that lies outside `directory` in the volume.
+    """Describe any part of the server's data directory `seen` that lies outside the volume's `directory`.
 
     Returns "" if the volume contains everything. Blocks. Raises OSError.
     """

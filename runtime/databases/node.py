@@ -207,7 +207,7 @@ class NodeDatabases:
 
     def _list_servers(self, state: State) -> Iterator[tuple[Task, str]]:
         """Yield each running replica on this node of a current or former database, with its container id."""
-        # An app gets its `databases` row only when the deployment that makes it a database has finished.
+        # An app gets a row in the `databases` table only when its first deployment as a database has finished.
         for name in sorted({*state.databases, *(app for app, _ in state.find(lookups.DATABASE_SPECS, "postgres"))}):
             for task in state.list_app_tasks(name):
                 is_running = task.wanted and not task.run and task.status.state is TaskState.RUNNING

@@ -66,8 +66,8 @@ closes.
 class _StreamMetadata(Struct, frozen=True, kw_only=True):
     """The metadata stored in a WAL stream's folder.
 
-    `key` and `epoch` identify the volume sync rounds that this WAL continues. `directory` is the data directory within
-    the volume, as in `DataFacts`.
+    `key` and `epoch` identify the series of replicated volume snapshots on top of which this WAL can be replayed.
+    `directory` is the data directory within the volume, as in `DataFacts`.
     """
 
     app: str
@@ -206,9 +206,10 @@ class WalReceivers:
                 await trio.to_thread.run_sync(remove_covered)
 
     async def complete(self, key: str, held: HeldRound, engine_name: str, volume: Path) -> None:
-        """Add the WAL received after the sync round `held` to a volume copy that is about to be promoted.
+        """Add the received WAL to a volume copy that is about to be promoted in a failover.
 
-        `engine_name` is the new copy, made from that round, and `volume` is its directory.
+        `held` is the last replicated snapshot of the volume. `engine_name` is the new copy, made from that snapshot,
+        and `volume` is the copy's directory.
         """
         with _translate_errors():
             folders = await trio.to_thread.run_sync(self._list_folders)
@@ -255,7 +256,7 @@ class WalReceivers:
     async def clean(self) -> bool:
         """Stop the receivers of ended streams, and delete their WAL once it is no longer needed.
 
-        The local Raft replica must have caught up. Returns True if nothing of the ended streams remains.
+        The local Raft replica must have caught up. Returns True once all ended streams are cleaned up.
         """
         is_done = True
         with _translate_errors():

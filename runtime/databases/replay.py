@@ -61,7 +61,8 @@ def is_newer(received: bytes, own: bytes) -> bool:
     """Return whether a received page has WAL that the copy's page lacks.
 
     WAL is only appended, and the rest of a page is zeros. The copy may be ahead of the receiver, by commits that were
-    still waiting. Where it is behind, it has zeros or the old contents of a file that the server has reused.
+    still waiting. Where the copy is behind, its page has zeros or the old contents of a file that the server has
+    reused.
     """
     return any(received[:_HEADER_BYTES]) and not own.startswith(received.rstrip(b"\0"))
 

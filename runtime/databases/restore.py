@@ -215,7 +215,7 @@ class Restorer:
     async def _restore_chain(
         self, request: RestoreRequest, source: Source, chain: Chain, chunks: Sequence[Chunk]
     ) -> Restored:
-        """Restore one base backup into a new volume copy and replay `chunks`. Also raises AttemptFailed."""
+        """Restore one base backup into a new volume copy and replay `chunks`. Raises AttemptFailed or VolumeError."""
         try:
             facts = await source.archive.read_facts(chain.base)
         except StoreError as error:

@@ -90,7 +90,10 @@ class ServerFacts(Struct, frozen=True, kw_only=True):
 
 
 class Receiver(Struct, frozen=True, kw_only=True):
-    """The server's view of a `pg_receivewal`. `replied` changes with each of its messages."""
+    """The server's view of one WAL receiver (`pg_receivewal`).
+
+    `replied` is the time of the receiver's last message.
+    """
 
     is_streaming: bool
     is_synchronous: bool
@@ -181,8 +184,8 @@ class Server:
         self.configuration = Configuration(running={})
         self._observed_s = 0.0
         self._overrides: dict[Override, tuple[float, float]] = {}
-        """For each unsafe override, the interval (by the server's clock) in which a session may have started with
-        it.
+        """For each unsafe `synchronous_commit` override, the period (by the server's clock) in which it applied to new
+        sessions.
         """
 
     @property
@@ -307,7 +310,9 @@ class Server:
         return problem
 
     async def acknowledge(self, waiters: Collection[str]) -> None:
-        """Cancel these commits' wait for the standby. The commits succeed, and their clients get a warning."""
+        """Stop the commits in `waiters` from waiting for the standby. The commits succeed, and their clients get a
+        warning.
+        """
         keys = ", ".join(map(quote, waiters))
         await self._session.ask(f"SELECT pg_cancel_backend(pid) FROM {_WAITERS} AND {_WAITER} IN ({keys})")
 
@@ -317,7 +322,7 @@ class Server:
         await self._include_own()
 
     async def settle(self) -> None:
-        """Wait until the last `require` is in effect for all future commits."""
+        """Wait until the last change of the synchronous standby applies to all future commits."""
         # Sessions learn of the setting from the checkpointer, which reads it before it begins a checkpoint.
         try:
             async with self._open_other() as other:

@@ -25,8 +25,8 @@ class ArchiveStatus(Struct, frozen=True, kw_only=True):
         until_s: the Unix time up to which the target has all commits; None until it has a base backup for them.
         pending_bytes: the amount of WAL not yet archived.
         problem: why the last attempt failed.
-        lag_s: the age of the oldest commit that may not be archived yet; None while no WAL is due, as in a first
-            backup.
+        lag_s: the age of the oldest commit that may not be archived yet; None while archiving is paused or the first
+            base backup is in progress.
     """
 
     until_s: float | None = None

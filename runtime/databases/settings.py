@@ -1,9 +1,9 @@
 """Render and strip the lines that Hivemind adds to PostgreSQL's configuration files. Does no I/O.
 
-A server that waits for a missing synchronous standby acknowledges no commits. So that setting must not follow the data
-into a clone, a restored archive, or an app without `database`. It is therefore kept in a separate file, which is
-included by a path that passes through the directory `MARKER_DIRECTORY`. Only the containers of managed databases have
-that directory.
+A server that waits for a missing synchronous standby acknowledges no commits. So `synchronous_standby_names` must not
+be copied with the data into a clone, a restored archive, or an app that is not a managed database. The setting is
+therefore kept in a separate file, which is included by a path that passes through the directory `MARKER_DIRECTORY`.
+Only the containers of managed databases have that directory.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ MAX_SLOT_WAL_MIB = 2047
 preserved.
 """
 REPLAY = "\nrestore_command = 'false hivemind'\nhot_standby = 'off'\n"
-"""Lets a promoted copy replay the files in `pg_wal`, and keeps clients from reading old rows meanwhile."""
+"""Settings that let a promoted volume copy replay `pg_wal`, and stop clients from reading stale rows meanwhile."""
 
 _LIMIT = f"max_slot_wal_keep_size = '{MAX_SLOT_WAL_MIB}MB'"
 # ALTER SYSTEM rewrites the file, replacing an `include` with the settings of the included file. The `postmaster` module

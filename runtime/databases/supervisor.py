@@ -1,8 +1,8 @@
 """Supervise one running PostgreSQL server from its node.
 
-This reports the server's data to the cluster, runs its WAL archivers, and maintains its synchronous standby
-(`SyncReplication`). While the daemon has no usable SQL session, `Fallback` runs instead, so that commits do not stay
-blocked.
+The supervisor records the server's version and data location in the cluster state, runs its WAL archivers, and
+maintains its synchronous standby (`SyncReplication`). While the daemon has no usable SQL session, `Fallback` runs
+instead, so that commits do not stay blocked.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from runtime.volumes.results import VolumeError
 log = structlog.get_logger()
 
 LOGIN_TEST_S = 30.0
-"""How often a fresh login is tested. The open session survives a password change, but not a restart."""
+"""How often a fresh login is tested. The open session would hide a password change until the next restart."""
 _LOGIN_AGAIN_S = 5.0
 _TICK_S = 1.0
 _LOCK_FILE_S = 5.0
@@ -166,8 +166,8 @@ class ServerSupervisor:
     async def _supervise(self) -> None:
         """Open a SQL session and run replication and archiving through it.
 
-        Returns when the facts about the server's data change, or after removing Hivemind's settings from a server that
-        is no longer managed.
+        Returns when the data's location or lineage or the backup schedules change, or after removing Hivemind's
+        settings from a server that is no longer managed.
         """
         connect = partial(open_session, self._deps.engine, self._engine_id, await self._find_data_directory())
         async with connect() as session:

@@ -1,9 +1,9 @@
 """Synchronous replication for PostgreSQL: maintain a standby and keep the cluster's record of it accurate.
 
-A mirror (a node with a replica of the database's volume) gets the files in periodic sync rounds, so on its own it would
-lose the latest commits in a failover. One mirror therefore runs a WAL receiver, which acts as the synchronous standby.
-The cluster state records this WAL stream. The invariant is that while a stream is recorded as confirmed, its mirror has
-every acknowledged commit.
+A mirror (a node with a replica of the database's volume) gets the files in sync rounds (periodic snapshot transfers),
+so on its own it would lose the latest commits in a failover. One mirror therefore runs a WAL receiver, which acts as
+the synchronous standby. The cluster state records this WAL stream. The invariant is that while a stream is recorded as
+confirmed, its mirror has every acknowledged commit.
 
 The steps are ordered as in Patroni's synchronous mode. To add a standby: open a stream, let its receiver catch up, make
 commits wait for the receiver, deliver a sync round with all earlier commits, and then confirm the stream. To remove a
@@ -53,7 +53,7 @@ log = structlog.get_logger()
 STALL_S = 5.0
 """How long commits wait for a WAL receiver that makes no progress before its stream is abandoned."""
 PLACEHOLDER_STANDBY = f"{PREFIX}nobody"
-"""A standby name that matches no receiver. Commits that wait for it resume once a real receiver is named."""
+"""A standby name that matches no receiver. It keeps commits blocked until a real receiver is configured."""
 _RECEIVER_START_TIMEOUT_S = 40.0
 """How long a receiver may take to start. `STALL_S` applies instead if the receiver blocks commits that could otherwise
 proceed.
@@ -99,7 +99,8 @@ class RecordDeps(Struct, frozen=True, kw_only=True):
     """The dependencies for reading and updating the cluster's record of a WAL stream.
 
     Attributes:
-        is_unfenced: returns whether an admin has allowed this node's volume writers to serve without a Raft leader.
+        is_unfenced: returns whether an admin has allowed this node to keep writing to replicated volumes without a Raft
+            leader.
     """
 
     node_id: str
@@ -158,7 +159,8 @@ def may_commit_without_record(deps: RecordDeps, app: str, attempt: ProposalAttem
 class SyncReplication:
     """The controller that maintains the synchronous standby of the database `app`.
 
-    An instance lives as long as one SQL session with the server. The database's row must already describe its data.
+    An instance lives as long as one SQL session with the server. The database's volume and data directory must already
+    be recorded in the cluster state.
 
     Attributes:
         status: the current replication status, with `archives` left unset.

@@ -1,8 +1,8 @@
 """Verify a backup schedule's WAL archive by reading it back, to find damage before a restore needs it.
 
-For each restorable time range, the first base backup and all WAL are read. So is the newest base backup, which restores
-try first. Other base backups only speed up restores and are skipped. A damaged object gets a `Damage` marker, which
-removes it from the restorable ranges.
+For each restorable time range, the first base backup and all WAL are read. The newest base backup is also read, because
+restores try it first. Other base backups only speed up restores and are skipped. A damaged object gets a `Damage`
+marker, which removes it from the restorable ranges.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ async def verify_archive(
 ) -> None:
     """Verify the histories that the schedule has written to its archive.
 
-    `line` is the lineage of the volume's current data. The `skipped` objects must exist, but are not read.
+    `line` is the lineage ID of the volume's current data. The `skipped` objects must exist, but are not read.
 
     Raises:
         ArchiveRefused: objects are damaged or missing. A running archiver then repairs what it can, and requests a new
@@ -168,7 +168,7 @@ def _is_gap(entry: Entry) -> bool:
 
 
 def _list_needed(catalog: Catalog, histories: Iterable[History]) -> list[Entry]:
-    """Return the objects to read to verify the restorable ranges, each history's newest first.
+    """Return the objects that must be read to verify the restorable ranges, newest first within each history.
 
     Timeline forks are not included, because their names are their only content.
     """

@@ -115,7 +115,7 @@ class Workbench:
 
     @asynccontextmanager
     async def make_folder(self) -> AsyncIterator[Path]:
-        """Yield an empty directory that every user of a container may write to. Raises DatabaseFailed."""
+        """Yield an empty directory that any Unix user in a container may write to. Raises DatabaseFailed."""
         with self._reserve_key() as key:
             folder = trio.Path(self._root / key)
             with translate_errors():

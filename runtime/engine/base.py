@@ -39,7 +39,7 @@ class Mount(Struct, frozen=True, kw_only=True):
     """Mounts a named volume, a path of the host (`bind`) or an in-memory file system (`tmpfs`) at `target`.
 
     Attributes:
-        name: the user's name of the volume; `source` is the engine's.
+        name: the volume's user-facing name; `source` is its name in the engine.
         sub_path: the directory or file of the volume that is mounted; "" for the whole volume.
         is_scratch: if true, the volume is not pre-populated with the files that the image has at `target`.
         executable, mode, uid, gid: whether programs can run from a `tmpfs`, and its permissions and owner.
@@ -62,7 +62,7 @@ class Mount(Struct, frozen=True, kw_only=True):
 class ContainerPort(Struct, frozen=True, kw_only=True):
     """A port that the container listens on. It is reached at the container's address, not published on the host.
 
-    `host_port` is the port at which the node publishes it, and which the engine must therefore leave free.
+    `host_port` is the port at which the node publishes it, so the engine must not use that port itself.
     """
 
     container_port: int
@@ -161,8 +161,8 @@ class ContainerState(Struct, frozen=True, kw_only=True):
 
     Attributes:
         exit_code: set once the container has exited; 128 + n if signal n killed it.
-        interrupted: the container exited before the engine's latest start. If the agent did not see the exit, the
-            engine or the machine caused it.
+        interrupted: the container exited before the engine's latest start. If the node agent did not see the exit, the
+            cause was an engine or machine restart.
         address: the IPv4 address at which this node reaches the container's ports; None if it has none.
         address6: the container's IPv6 address, if it has one.
         port_map: container port → port at `address`. The numbers are equal if the container has its own address.
@@ -249,9 +249,9 @@ LINE_LIMIT_BYTES = 1024 * 1024
 
 
 class LogFiles(Struct, frozen=True):
-    """The files of a container's log, the oldest first.
+    """A container's log files, oldest first.
 
-    `form`: ``json`` as Docker's driver json-file writes them, or ``records`` as the embedded engine does.
+    `form` is ``json`` for the format of Docker's json-file driver, or ``records`` for that of the embedded engine.
     """
 
     paths: Sequence[Path]
@@ -357,10 +357,11 @@ class EngineInfo(Struct, frozen=True, kw_only=True):
     """The engine and the machine that it runs on.
 
     Attributes:
-        name: as `Engine.name`, or podman, which is used through Docker's API.
-        cpu_cores, memory_bytes: those of the engine's machine.
+        name: docker, process (the embedded engine), or podman, which is used through Docker's API.
+        cpu_cores, memory_bytes: the machine's CPU count and total memory.
         data_root: the engine's directory on its machine; "" if unknown.
-        has_containerd_store: whether its images are in the containerd at `containerd_socket` ("" if unknown) instead.
+        has_containerd_store: whether images are stored in containerd, at `containerd_socket` ("" if unknown), rather
+            than in `data_root`.
         limits_memory: False if it ignores limits of memory, as without the kernel's memory controller.
         runtime: the name of the program that runs its containers, such as runc; "" if unknown.
         cdi_folders: the directories that it searches for CDI device specs; empty if it has no CDI, or that is turned
@@ -453,8 +454,9 @@ class Engine(Protocol):
     ) -> ImageRef:
         """Pull the image if it is missing or `policy` is always.
 
-        A pull gets the image for `platform`; by default for the machine's own, or else for one that it can run.
-        Raises ImageNotFound, ImagePullFailed, RegistryRefused, and ForeignImage if there is no such platform.
+        A pull gets the image for `platform`; by default for the machine's own platform, or else for another platform
+        that the machine can run. Raises ImageNotFound, ImagePullFailed, RegistryRefused, and ForeignImage if there is
+        no such platform.
         """
 
     async def look_up(self, image: str, *, login: RegistryLogin | None = None) -> ImageFound | None:

@@ -20,7 +20,7 @@
     └── InvalidSpec            the engine will never accept this spec
 
 If `temporary` is true, the same request may succeed later. Otherwise the spec must change, or a person must act. The
-message is the engine's own if it sent one.
+message is the engine's error text, if there is any.
 """
 
 from __future__ import annotations

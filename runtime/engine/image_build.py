@@ -74,8 +74,8 @@ class BuildRequest(Struct, frozen=True, kw_only=True):
         images: the names to tag the image with, at least one.
         bases: the base images that the Dockerfile references.
         base_platforms: the platform of each base image that differs from the build's; "" means the node's own.
-        confined: whether the requester's permissions are limited to some namespaces, so that the build must not access
-            what the node itself can reach.
+        confined: whether the requester's permissions are limited to some namespaces, so that the build must not use the
+            node's own access to networks and resources.
         masked: the values of secret variables in the build's arguments and secrets, which must be masked in the log.
     """
 

@@ -59,7 +59,7 @@ class RegistryError(Exception):
 
 
 class AccessRefused(RegistryError):
-    """Access was denied, with or without credentials. Many registries also respond so for a missing repository."""
+    """Access was denied, with or without credentials. Many registries respond the same for a missing repository."""
 
 
 class NotInRegistry(RegistryError):
@@ -168,7 +168,7 @@ class RegistryClient:
         return digest if _DIGEST.fullmatch(digest) else None
 
     async def fetch_manifest(self, repository: str, reference: str) -> Manifest:
-        """Return the manifest of a tag or digest, checked against that digest or the one that the registry names."""
+        """Fetch the manifest for a tag or digest, and verify it against the requested or reported digest."""
         answer = await self._request("GET", repository, self._locate_manifest(repository, reference))
         digest = reference if _DIGEST.fullmatch(reference) else answer.response.headers.get("Docker-Content-Digest", "")
         if _DIGEST.fullmatch(digest):

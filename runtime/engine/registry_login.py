@@ -68,7 +68,10 @@ def api_host(host: str) -> str:
 
 
 def is_registry_prefix(place: str) -> bool:
-    """Return whether `place` starts with a registry host. Without a dot or a port, it would be a Docker Hub user."""
+    """Return whether `place` starts with a registry host.
+
+    A first component without a dot or a port, other than `localhost`, is a Docker Hub user name.
+    """
     host = place.partition("/")[0]
     return "." in host or ":" in host or host == "localhost"
 

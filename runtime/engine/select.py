@@ -47,7 +47,7 @@ async def select_engine(
 ) -> Engine:
     """Select and open the engine of a new node. `auto` selects Docker if it responds, or else the embedded engine.
 
-    The daemon's log records the choice and its reason. The other arguments are those of `open_engine`.
+    The daemon's log records the choice and its reason. See `open_engine` for the other arguments.
 
     Raises:
         EngineUnavailable: `kind` is docker, and Docker does not respond.

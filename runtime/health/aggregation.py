@@ -28,8 +28,8 @@ class Verdict(Struct, frozen=True):
     """The combined result of a container's checks.
 
     `unhealthy` calls for a restart, whereas `unready` only withholds requests. `message` comes from the deciding check,
-    and begins with that check's name unless the container has only a health check. `findings` names the pending check,
-    which shows which checks have already passed, even after a daemon restart.
+    and begins with that check's name unless the container has only a health check. `findings` records the check that
+    has not passed yet, so that earlier checks are not repeated after a daemon restart.
     """
 
     health: Health
@@ -87,7 +87,7 @@ class HealthAggregator:
     The caller runs the checks listed in `due`, and records their results here.
 
     Args:
-        since: the previous verdict. Checks that it shows as passed are not repeated.
+        since: the previous verdict. Checks that had already passed by then are not repeated.
         now_s: the current time, on the same clock as all later calls.
         history: the health records of earlier runs.
     """

@@ -1,7 +1,7 @@
 """Infer which ports a new container must listen on before it counts as ready, and how long to wait.
 
-This gives a readiness signal to containers without checks. The ports come from the container's predecessor, from the
-app's declared ports, or from the image's `EXPOSE`. This module does no I/O.
+This gives a readiness signal to containers without checks. The ports come from the container's predecessor (the replica
+that it replaces), from the app's declared ports, or from the image's `EXPOSE`. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ FIRST_EPHEMERAL_PORT = 32768
 KNOWN_LIMIT_S, GUESSED_LIMIT_S = 240.0, 60.0
 """The maximum wait for ports that the app has listened on before, and for ports that are only declared.
 
-Both are below the default `--timeout` of commands.
+Both are below the default `--timeout` of CLI commands.
 """
 _OTHER_PORTS_S = 10.0
-"""A program that has listened on unexpected ports for this long is configured to use those."""
+"""How long a program must listen on unexpected ports before those ports are accepted as its real ones."""
 _FEWER_PORTS_S = 60.0
 """How long to wait for the remaining ports once some of the predecessor's ports are open.
 
@@ -109,7 +109,8 @@ def plan_wait(
 
     Args:
         has_check: whether a check determines the container's readiness, or the user has disabled checks.
-        has_awaited: whether it already waits for routed or published ports, which then replace the declared ones.
+        has_awaited: whether readiness already depends on routed or published ports, in which case the declared ports
+            are ignored.
     """
     if has_check and not expected.is_postgres:
         return None
@@ -140,7 +141,7 @@ def plan_wait(
 def list_image_ports(image: ImageRef, entrypoint: Sequence[str] | None, args: Sequence[str] | None) -> tuple[int, ...]:
     """Return the ports of `EXPOSE`, if the container runs the image's server and not a worker or a script.
 
-    `entrypoint` and `args` override those of the image, unless they are None.
+    `entrypoint` and `args` override the image's entrypoint and command, unless they are None.
     """
     if entrypoint is None and (not args or args[0].startswith("-")):
         return image.ports

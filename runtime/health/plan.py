@@ -180,7 +180,7 @@ def _http(probe: HttpProbe, container: ContainerState, port: int | None) -> Http
 def _tcp(port: int | str | None, container: ContainerState) -> TcpTarget:
     """Return the TCP target for a container port.
 
-    A port that is still a name is unknown to the app and yields no port, because known names were already replaced
-    (runtime/tasks/port_names.py).
+    Known port names have already been replaced by numbers (runtime/tasks/port_names.py). So a port that is still a name
+    is unknown, and the target has no port.
     """
     return TcpTarget(container.address, container.port_map.get(port, port) if isinstance(port, int) else None)

@@ -24,9 +24,9 @@ _UNREACHABLE_FOR_S = 3.0
 async def check_ports(
     target: PortTarget, container: ContainerState, *, serves: bool, age_s: float, changed: Callable[[Verdict], None]
 ) -> None:
-    """Probe the ports and call `changed` with each new verdict, ending with `LISTENS`.
+    """Probe the ports and call `changed` with each new verdict, until the final healthy verdict `LISTENS`.
 
-    `serves` and `age_s` are as in `PortEvaluator`.
+    `serves` says whether the container already receives requests, and `age_s` is how long it has been running.
     """
     began_at_s = refused_at_s = trio.current_time()
     judge = PortEvaluator(target, serves=serves, age_s=age_s, now_s=began_at_s)

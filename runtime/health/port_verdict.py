@@ -47,7 +47,10 @@ class SocketSnapshot(Struct, frozen=True):
 
 
 class PortTarget(Struct, frozen=True):
-    """The ports that one container is expected to open, and its address. `port_map` is as in `ContainerState`."""
+    """The ports that one container is expected to open, and its address.
+
+    `port_map` maps each container port to the actual port at `address`.
+    """
 
     ports: AwaitedPorts
     address: str
@@ -78,7 +81,8 @@ class PortEvaluator:
     """Evaluates probe results and socket snapshots until a container's expected ports are open.
 
     Args:
-        serves: whether the container already receives requests. If so, it keeps them, and is `degraded` at worst.
+        serves: whether the container already receives requests. If so, it continues to receive them, and is `degraded`
+            at worst.
         age_s: how long the container has been running at `now_s`, which must be on the same clock as all later calls.
     """
 

@@ -39,7 +39,7 @@ VerdictCallback = Callable[[Verdict], None]
 
 
 async def run_probe_safely(task_id: str, probe: Awaitable[ProbeResult | None]) -> ProbeResult | None:
-    """Await a probe. An unexpected exception is reported and counts as a failed probe, since health was not shown."""
+    """Await a probe. An unexpected exception is reported and counts as a failed probe."""
     try:
         return await probe
     except Exception as error:
@@ -52,9 +52,11 @@ class Prober:
 
     `report` returns a task's results, even after its container has exited.
 
-    A container's own checks (`service` is None) are tracked separately from the checks of the app's services; "" is the
-    app's own service. `was_fenced` returns whether the kernel has dropped a task's packets since a time on trio's
-    clock. A probe that failed during that time says nothing about the container, and is ignored.
+    A container's own checks (`service` is None) are tracked separately from the checks of each service that routes to
+    it. The service name "" means the app's default service.
+
+    `was_fenced` returns whether the node has fenced a task (dropped its network packets) since a time on trio's clock.
+    A probe that failed during that time says nothing about the container, and is ignored.
     """
 
     def __init__(
@@ -106,7 +108,7 @@ class Prober:
         serves: bool,
         changed: VerdictCallback,
     ) -> None:
-        """Probe the awaited ports of a container in `nursery` until they listen, or until `stop`."""
+        """Probe a container's routed or published ports in `nursery`, until they are open or `stop` is called."""
         self.stop_port_check(task_id)
         scope = self._port_scopes[task_id] = trio.CancelScope()
         age_s = 0.0 if container.started_at_s is None else self._now_s() - container.started_at_s

@@ -70,7 +70,9 @@ class Probes:
                 return ProbeResult(f"no response within {timeout_s:g} s")
 
     async def run(self, action: Action, *, awaits_server: bool = False) -> ProbeResult | None:
-        """Run a lifecycle action once. The result is as for `probe`, with a failed command's last line as its message.
+        """Run a lifecycle action once, and return its result as `probe` does.
+
+        If a command fails, the message has only its last output line.
 
         With `awaits_server`, an HTTP request is retried until it can connect, because the container has only just
         started.

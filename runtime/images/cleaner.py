@@ -32,7 +32,7 @@ MIN_AGE_S = 300.0
 HYSTERESIS = 0.05
 """The fraction of the disk that is freed beyond `images.min_free`, so that the next pull does not fill it again."""
 RECHECK_S = 3600.0
-"""How long the result is cached once an image has been found to be needed."""
+"""How long an image that was found to be needed is kept before it is checked again."""
 
 
 class ImageCounts(Struct):
@@ -45,7 +45,9 @@ class ImageCounts(Struct):
 class ImageCleaner:
     """The garbage collector for this node's images.
 
-    It keeps the images of this node's tasks, of jobs, of retained deploys, and of app revisions that no registry has.
+    It keeps the images that this node's tasks and the cluster's jobs use. Images of earlier app revisions, which a
+    rollback may need, are kept if no registry has them, and the retained deploys' images are otherwise removed only to
+    free disk space.
 
     Args:
         folder: where the image records are stored.

@@ -27,10 +27,10 @@ class NeededImages(Struct, frozen=True):
         now: the images of the node's tasks, of tasks whose volumes the node mirrors, and of all jobs. Images stored in
             the cluster's own registry are also listed by bare digest, because engines know them by the address of their
             node's registry.
-        again: the images of apps' retained revisions: reference → name and namespace. A rollback or a new replica pulls
-            them again, so they must stay only if the registry does not have them.
-        retained: the images to which stacks can be rolled back, which must work without a registry. They are also in
-            `again`, which applies when the disk is full.
+        again: the images of apps' stored revisions, as a map from normalized name to `(image name, namespace)`. A
+            rollback or a new replica can pull them again, so they must stay only if the registry does not have them.
+        retained: the images to which stacks can be rolled back, which must work without a registry. They are also
+            listed in `again`: on a full disk, they are kept only if the registry does not have them.
     """
 
     now: frozenset[str]

@@ -1,4 +1,4 @@
-"""The peer services through which users on any node list, pull and prune this node's images."""
+"""Node-to-node RPC services that let users on any node list, pull and prune this node's images."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def _translated() -> Iterator[None]:
 class NodeImages:
     """The handlers of the image services for this node. All methods raise EngineTrouble.
 
-    `plain` maps the engine's name of an image to the name that users know.
+    `plain` converts an image's name in the engine to its user-facing name.
     """
 
     def __init__(

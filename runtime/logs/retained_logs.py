@@ -37,12 +37,12 @@ log = structlog.get_logger()
 
 MAX_LOGS = 200
 MAX_FAILED = 20
-"""This many of the newest logs of failed tasks are deleted last, because users need them most."""
+"""The number of newest logs of failed tasks that are deleted last, because users need them most."""
 MAX_AGE_S = 24 * 3600.0
 CLEAN_S = 3600.0
 MAX_TOTAL_BYTES = 256 * 1024 * 1024
 MAX_BYTES = 1024 * 1024
-"""The size of the stored end of a log that is read from the engine, or from another file system."""
+"""How much of a log's end is retained if the log must be read from the engine or copied across file systems."""
 MAX_LINES = 10_000
 READ_TIMEOUT_S = 10.0
 """The timeout for reading a log from the engine. After it, the container is removed without retaining its log."""
@@ -58,7 +58,9 @@ class _LogMetadata(Struct, frozen=True, kw_only=True):
 
 
 class _Entry(Struct, frozen=True, kw_only=True):
-    """The index entry of a retained log. Logs stored by older versions have no `former`."""
+    """The index entry of a retained log. `former`, the removed container's record, is None for logs of older
+    versions.
+    """
 
     former: FormerContainer | None
     failed: bool

@@ -24,9 +24,9 @@ MAX_STICKY_CLIENTS = 65_536
 
 
 class SmoothRoundRobin:
-    """Smooth weighted round-robin, as in nginx: the turns of heavy backends are spread over the round.
+    """Smooth weighted round-robin, as in nginx: the picks of a backend with a high weight are spread evenly.
 
-    With equal weights it is plain round-robin. `skip` is the number of turns to discard at the start.
+    With equal weights it is plain round-robin. `skip` is the number of picks to discard at the start.
     """
 
     def __init__(self, *, skip: int = 0) -> None:
@@ -163,8 +163,8 @@ class Balancer:
     def _score(self, key: str, uniform: float) -> float:
         """Return a backend's score in weighted rendezvous hashing. The highest score wins.
 
-        Each backend wins in proportion to its weight. When a backend is added or removed, clients of the other backends
-        keep theirs (Efraimidis and Spirakis 2006).
+        Each backend wins in proportion to its weight. When a backend is added or removed, the clients of all other
+        backends stay on the same backend (Efraimidis and Spirakis 2006).
         """
         return math.log(max(uniform, 1e-300)) / self._weights[key]
 

@@ -23,9 +23,9 @@ _HINTS = {
 class ClosedPorts:
     """Keeps the node condition PORT_CLOSED up to date.
 
-    `publisher` returns the name of the app that publishes a port. When a port moves from one app to
-    another, both hold it for a moment; therefore "address in use" is only reported from the second failure on.
-    `find_holder` describes the container that has a port, or returns "".
+    `publisher` returns the name of the app that publishes a port. When a port moves from one app to another, both hold
+    it for a moment; therefore "address in use" is only reported from the second failure on. `find_holder` describes the
+    container that occupies a port, or returns "".
     """
 
     def __init__(

@@ -32,7 +32,7 @@ SinglePort = PublishedPort | ServiceAddress
 
 
 class PortGroup(Struct, frozen=True):
-    """A large set of ports with one address and protocol that lead to the same replicas, such as a TURN range.
+    """A large set of ports with one address and protocol that lead to the same replicas, such as a TURN server's.
 
     The group uses the route of `first`, its lowest port. A port at some offset from `first` maps to container ports at
     the same offset.

@@ -199,7 +199,7 @@ class GroupSockets:
         return opened
 
     async def _find_taken(self, closed: Iterable[ClosedPortSet]) -> frozenset[PublishedPort]:
-        """Return the closed ports on which another program really listens.
+        """Return the ports that could not be opened because another program listens on them.
 
         A port that is in use may merely be the source port of a connection, which the kernel's forwarding rules do not
         harm.

@@ -18,7 +18,10 @@ def ephemeral_ports(proc: Path = PROC) -> range:
 
 
 def ports_listened_on(bind: str, protocol: str, matters: Callable[[int], bool], proc: Path = PROC) -> set[int]:
-    """Return the ports, among those accepted by `matters`, whose listeners prevent binding them on `bind`. Blocks."""
+    """Return the ports on which a listening socket conflicts with binding to the address `bind`. Blocks.
+
+    Only ports for which `matters` returns True are considered.
+    """
     ports: set[int] = set()
     for name in (protocol, f"{protocol}6"):
         try:

@@ -94,20 +94,21 @@ class Mesh:
     """The userspace proxy for this node's published ports, and for virtual addresses that the kernel cannot balance.
 
     Args:
-        local_overlay: returns this node's part of the overlay network, in which the kernel balances virtual addresses,
-            or None if the node is not in the overlay.
+        local_overlay: returns this node's overlay network configuration, or None if the node is not in the overlay. In
+            the overlay, the kernel balances services' virtual addresses.
         closed: reports published ports that cannot be opened.
 
     Attributes:
         has_ipv6: whether ports published on all addresses are also opened for IPv6.
         problems: the frontends that currently cannot be opened, with the error message.
         taken: the published ports in `problems` that another program holds.
-        taken_for_good: `taken`, excluding ports at `ALL_IPV6` and group ports in the kernel's ephemeral range. Neither
-            may keep an app from running: on every node, some ports of a large range are in use as ephemeral ports.
+        taken_for_good: `taken`, excluding ports at `ALL_IPV6` and group ports in the kernel's ephemeral range. Such
+            conflicts must not keep an app from running: on every node, some ports of a large range are in use as
+            ephemeral ports.
         open_ports: the single ports that are open now, and the groups that have a socket on the overlay's gateway
             address.
-        proxied: the port on the overlay's gateway address at which this proxy serves a virtual address, a published TCP
-            port, or a group that the kernel cannot balance.
+        proxied: for each frontend that the kernel can redirect to this proxy, the proxy's port on the overlay's gateway
+            address. Such a frontend is a virtual address, a published TCP port, or a port group.
     """
 
     def __init__(
@@ -175,7 +176,7 @@ class Mesh:
         return published in self.open_ports or self._groups.sockets.is_open(published)
 
     def own_numbers(self) -> dict[str, set[int]]:
-        """Return, by protocol, the host ports that the mesh has opened and all host ports of groups."""
+        """Return, by protocol, the host ports that the mesh has opened, plus all host ports of port groups."""
         numbers = {protocol: self._groups.sockets.numbers(protocol) for protocol in ("tcp", "udp")}
         for port in self.open_ports:
             if isinstance(port, PublishedPort):
@@ -308,10 +309,10 @@ class Mesh:
     def _needs_proxy(self, frontend: Frontend, route: Route) -> bool:
         """Return whether this node needs a userspace listener for the frontend.
 
-        Published ports are opened even if the kernel balances them: the kernel redirects what it can before it reaches
-        the socket. But a daemon that binds a single address publishes no port on any other address, except a floating
-        address. The listener of a group is its single gateway socket, to which the kernel redirects all the group's
-        ports.
+        Published ports are opened even if the kernel balances them: the socket gets only the traffic that the kernel
+        cannot redirect. But a daemon that binds a single address publishes no port on any other address, except a
+        floating IP address (one that moves between nodes). The listener of a group is its single gateway socket, to
+        which the kernel redirects all the group's ports.
 
         A port in `host` mode stays closed while this node has no replica, so that the kernel refuses clients and
         external load balancers notice.
@@ -399,7 +400,7 @@ class Mesh:
     def _list_floating_tasks(
         self, frontend: SinglePort, listener: _Listener, serve_at: Callable[[str], Awaitable[None]]
     ) -> list[Callable[[], Awaitable[None]]]:
-        """Return the task that also opens this port on floating addresses, if the daemon binds a single address.
+        """Return the task that also opens this port on floating IP addresses, if the daemon binds a single address.
 
         This applies only to ports published on all addresses.
         """
@@ -544,7 +545,7 @@ def _gateway(overlay: LocalOverlay | None) -> str:
 
 
 async def _run_all(tasks: Iterable[Callable[[], Awaitable[None]]]) -> None:
-    """Run `tasks` concurrently; there is one per socket."""
+    """Run `tasks` concurrently, and wait for all of them."""
     async with trio.open_nursery() as nursery:
         for task in tasks:
             nursery.start_soon(task)

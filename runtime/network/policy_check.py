@@ -163,8 +163,9 @@ class PolicyCheck:
     def _share_network(self, state: State, client: str, target: Task | None) -> bool:
         """Return whether network isolation lets `client` reach `target` through a virtual address.
 
-        `target` is None for an external endpoint. Only this node's containers connect to a virtual address here. A
-        client with an unknown address is a container that has just started, and may be in any network.
+        `target` is None for an external endpoint. Only containers on this node can reach this node's proxy through a
+        virtual address. A client with an unknown address is a container that has just started, and may be in any
+        network.
         """
         other = None if target is None else state.find_isolation(state.resolve_spec(target))
         source = next((task for task in state.list_node_tasks(self._node_id) if task.addresses[0] == client), None)

@@ -27,8 +27,9 @@ Variant = tuple[App, AppSpec]
 _Key = tuple[bool, str, str, int]
 """The key of a frontend port: whether it is virtual, its address, its protocol and its number."""
 _PortOffsets = tuple[int | None, ...]
-"""For each variant, the offset from the frontend's port to the container port; None if the variant does not serve
-it.
+"""For each app spec (`Variant`), the offset from the frontend's port to the container port.
+
+An offset is None if replicas with that spec do not serve the port.
 """
 
 
@@ -45,7 +46,7 @@ class Exposure(Struct, frozen=True):
 
 
 _Destination = tuple[_PortOffsets, ServicePort | None, Exposure]
-"""The destination of a port; see `LaidOutPort`."""
+"""Where a frontend port forwards to: its container port offsets, external service port and publishing options."""
 _DEFAULT_EXPOSURE = Exposure()
 
 
@@ -53,7 +54,7 @@ class LaidOutPort(Struct, frozen=True):
     """A frontend together with the ports that it forwards to.
 
     Attributes:
-        targets: for each variant, the container port that serves the frontend's first port, or None.
+        targets: for each app spec (`Variant`), the container port that serves the frontend's first port, or None.
         external: the service port through which the frontend also forwards to external endpoints, if any.
     """
 
@@ -64,7 +65,7 @@ class LaidOutPort(Struct, frozen=True):
 
 
 class _Targets:
-    """An index of one variant's container ports, by the service ports and published ports that forward to them."""
+    """An index of one app spec's container ports, by the service ports and published ports that forward to them."""
 
     def __init__(self, app: App, spec: AppSpec) -> None:
         self.app = app
@@ -107,7 +108,7 @@ class _Targets:
             yield
 
     def find_published(self, port: Port, published: PublishedPort) -> int | None:
-        """Return this variant's container port for a published port, or None.
+        """Return this spec's container port for a published port, or None.
 
         An outdated replica may publish the same host port on another address, or map that host port to a different
         container port for each address.
@@ -117,7 +118,7 @@ class _Targets:
         return self._published.get(published) or self._by_host_port.get((published.host_port, published.protocol))
 
     def find_target(self, port: ServicePort) -> int | None:
-        """Return this variant's container port for a service port, or None if it lacks the named target port."""
+        """Return this spec's container port for a service port, or None if the spec lacks the named target port."""
         target = port.target
         return target if isinstance(target, int) else self._named.get((target, port.protocol))
 

@@ -14,7 +14,7 @@ from consensus.model.published_port import PublishedPort
 _LISTEN, _UNCONNECTED = "0A", "07"
 _WORD_DIGITS = 8
 _ALL = ipaddress.IPv6Address("::")
-"""As a bind address it covers both address families."""
+"""The IPv6 wildcard address. As a bind address, it covers both IPv4 and IPv6."""
 
 
 def _any(port: int) -> bool:

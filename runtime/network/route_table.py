@@ -29,7 +29,7 @@ _INPUT_TABLES = (
 
 
 def select_inputs(state: State) -> dict[str, object]:
-    """Return the state tables that routes and packet rules are derived from, by name."""
+    """Return the state tables that routes and nftables rules are derived from, by name."""
     return state.select(*_INPUT_TABLES)
 
 
@@ -45,7 +45,7 @@ class RouteTable:
         self._services = UnitErrorBoundary("service")
 
     def update(self, state: State, touched_apps: Iterable[str]) -> set[Frontend]:
-        """Run `update_in_steps` to completion."""
+        """Recompute the routes that may have changed, without yielding. See `update_in_steps`."""
         return run_steps(self.update_in_steps(state, touched_apps))
 
     def update_in_steps(self, state: State, touched_apps: Iterable[str]) -> Steps[set[Frontend]]:

@@ -143,12 +143,12 @@ class ServiceRouter:
 
 
 def service_routes(state: State, service: Service) -> dict[Frontend, Route]:
-    """Run `ServiceRouter.route` to completion and return its result."""
+    """Return the routes of all frontends of `service`, computed in one go and without a cache."""
     return run_steps(ServiceRouter().route(state, service))
 
 
 def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple[list[Variant], list[tuple[Task, int]]]:
-    """Return the distinct port lists of `apps`, and the tasks that take traffic, each with its list's index."""
+    """Return the app specs with distinct port lists, and each serving task with the index of its spec."""
     variants: list[Variant] = []
     replicas: list[tuple[Task, int]] = []
     for app in apps:
@@ -171,7 +171,7 @@ def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple
 def _weigh_per_node(state: State, service: Service, tasks: Sequence[Task]) -> list[int]:
     """Compute weights separately among each node's own replicas.
 
-    That way a node that has only replicas of a rejected revision still serves traffic.
+    That way a node that has only replicas of a revision that is being rolled back still serves traffic.
     """
     by_node: dict[str | None, list[Task]] = {}
     for task in tasks:

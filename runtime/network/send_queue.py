@@ -7,7 +7,7 @@ import socket
 import trio
 
 UNSENT_BYTES = 256 * 1024
-"""Enough for 20 ms at 100 Mbit/s. trio's default is 16 KiB, which such a link sends in about a millisecond."""
+"""The limit on unsent data: 20 ms at 100 Mbit/s. trio's default of 16 KiB lasts only about a millisecond."""
 _TCP_NOTSENT_LOWAT = 25
 """The option's number on Linux, since some builds of Python lack the constant."""
 

@@ -62,7 +62,10 @@ def original_target(connection: socket.socket | trio.socket.SocketType) -> tuple
 
 
 class TcpPort:
-    """The TCP proxy of one port. `aim` adjusts the backend if the port belongs to a port group."""
+    """The TCP proxy of one port.
+
+    If the port belongs to a port group (a large range), `aim` maps the group's backend to the backend for this port.
+    """
 
     def __init__(
         self,

@@ -21,7 +21,8 @@ def weights_of(state: State, service: Service, tasks: Sequence[Task], external_c
     """Return the smallest integer weights for `tasks`, followed by those for the service's external endpoints.
 
     An app's share is its configured weight, or else its number of tasks. During a deployment that splits traffic, the
-    app's share is divided among its revisions as the deployment specifies. A rejected revision's share never grows.
+    app's share is divided among its revisions as the deployment specifies. The share of a revision that is being rolled
+    back, or that lost an A/B test, never grows.
     """
     weighted = service.load_balancing_strategy != Strategy.ROUND_ROBIN
     external = [endpoint.weight if weighted else 1 for endpoint in service.endpoints] if external_count else []
@@ -68,10 +69,10 @@ def _map_losing_variants(state: State, deployment: Deployment, revisions: set[in
 
 
 def _withdraw(shares: dict[int, Fraction], limits: Mapping[int, Fraction], counts: Counter[int]) -> dict[int, Fraction]:
-    """Move requests away from rejected revisions, which are the keys of `limits`.
+    """Shift traffic away from rejected revisions. `limits` maps each rejected revision to its maximum share.
 
-    They get none once at least half of the serving replicas have another revision. Fewer replicas might be overloaded,
-    so until then a rejected revision keeps its limit, or its share by replica count if that is smaller.
+    They get no traffic once at least half of the serving replicas run another revision. Fewer replicas might be
+    overloaded, so until then a rejected revision keeps its limit, or its share by replica count if that is smaller.
     """
     others = sum(count for revision, count in counts.items() if revision not in limits)
     if not limits or not others:

@@ -86,7 +86,8 @@ def _parse(path: Path) -> dict[str, frozenset[str]]:
 def map_device_units(files: Mapping[str, frozenset[str]]) -> dict[str, tuple[str, ...]]:
     """Map each CDI device name to the allocatable units that it covers.
 
-    A name covers the devices of its kind whose device files it includes.
+    A unit is a single device, such as one GPU. A name covers each unit of the same kind whose device files are all
+    among the name's own device files.
     """
     offer = {}
     names = sorted(files, key=lambda name: (name.endswith(f"={ALL}"), len(files[name]), len(name), name))

@@ -47,7 +47,10 @@ class OomKill(Struct, frozen=True):
 
 
 class OomKills:
-    """Watches for OOM kills until `close`. With `look_back`, it also finds machine-wide kills from just before."""
+    """Watches for OOM kills until `close` is called.
+
+    With `look_back`, it also finds machine-wide kills from the preceding `LOOK_BACK_S` seconds.
+    """
 
     def __init__(self, *, look_back: bool, cgroups: Cgroups | None = None, kernel_log: str = "/dev/kmsg") -> None:
         cgroups = cgroups or Cgroups()

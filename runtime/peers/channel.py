@@ -15,8 +15,9 @@ from runtime.network.bulk import Steps
 class PeerStream(Protocol):
     """A bidirectional byte stream with half-close, for one sender and one receiver at a time.
 
-    `sending` and `receiving` are for bulk data, within `runtime.network.bulk.transfer`. Only one of them may run at a
-    time, and nothing else may use the stream meanwhile.
+    `sending` and `receiving` are generator versions of `send` and `receive`, for bulk transfers in worker threads
+    (`runtime.network.bulk.transfer`). Only one of them may run at a time, and nothing else may use the stream
+    meanwhile.
 
     `left` returns when the other side has closed the stream, even if input from it is still unread. However, it cannot
     return before the data that the other side's kernel is still sending has been received, unless that side called

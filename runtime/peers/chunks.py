@@ -52,7 +52,10 @@ async def next_chunk(frames: FrameReader) -> bytes:
 
 
 class ReceivedChunks(AsyncIterator[bytes]):
-    """An iterator over the chunks of an archive from another node. Raises `incomplete` or `errors.unreachable`."""
+    """An iterator over the chunks of an archive from another node.
+
+    Raises the exception class `incomplete` if the archive is cut off, or `errors.unreachable` if the connection fails.
+    """
 
     def __init__(self, node_id: str, frames: FrameReader, errors: ErrorFamily, incomplete: type[Exception]) -> None:
         self._node_id = node_id
@@ -102,7 +105,7 @@ def declare_upload(
 ) -> StreamingService[[Q, AsyncIterator[bytes]], Awaitable[R]]:
     """Declare a streaming service that uploads an archive to a node, which replies with one `Response`.
 
-    The chunk iterator that is passed to the handler may raise `incomplete`.
+    The handler's chunk iterator raises the exception class `incomplete` if the archive is cut off.
     """
 
     async def upload(nodes: Nodes, node_id: str, request: Q, pieces: AsyncIterator[bytes]) -> R:

@@ -31,8 +31,8 @@ class Service(Struct, Generic[Q, R], frozen=True, eq=False):
 
     Attributes:
         timeout_s: how long a caller waits for another node.
-        envelope: the key of the value in a `Response`. Some released services use "": they send the bare value, and so
-            cannot send errors.
+        envelope: the field of the response message that holds the result. Some older services use "": they send the
+            bare result, and so cannot send errors.
     """
 
     name: str

@@ -42,7 +42,8 @@ class ErrorFamily(Struct, frozen=True):
         base: the base class of the errors that a node sends to its caller. It is also raised for an unknown code or an
             invalid response.
         unreachable: raised if the node does not respond.
-        by_code: the subclasses that callers can distinguish, by code. Each must be listed before its own base class.
+        by_code: the subclasses that callers can distinguish, by code. Each subclass must be listed before its base
+            class.
     """
 
     base: type[Exception]
@@ -67,7 +68,10 @@ class ErrorFamily(Struct, frozen=True):
 
     @contextmanager
     def translate(self, node_id: str, *, decodes: bool = True) -> Iterator[None]:
-        """Translate peer channel errors into this family's errors; with `decodes`, also framing and decoding errors."""
+        """Translate the peer channel's errors into this group's exceptions.
+
+        With `decodes`, framing and decoding errors are translated too.
+        """
         try:
             yield
         except PeerError as error:
@@ -78,7 +82,7 @@ class ErrorFamily(Struct, frozen=True):
             raise self.base(f"invalid response from node {node_id}: {error}") from error
 
     async def read(self, frames: FrameReader, node_id: str) -> Response | None:
-        """Read the next frame of a stream, and raise the error in it. Return None at the end of the stream."""
+        """Read the next `Response` from a stream, and raise its error if it has one. Returns None at the end."""
         with self.translate(node_id):
             data = await frames.next()
             response = None if data is None else msgspec.msgpack.decode(data, type=Response)

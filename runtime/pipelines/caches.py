@@ -71,7 +71,7 @@ async def _measured(
 
 
 class CacheCleaner:
-    """Deletes the cache volumes of deleted pipelines, and those that a pipeline no longer declares."""
+    """Deletes the cache volumes of deleted pipelines, and of cache paths that a pipeline no longer declares."""
 
     def __init__(self, fsm: StateMachine, node_id: str, caches: DockerCaches) -> None:
         self._fsm = fsm

@@ -4,8 +4,8 @@ On nodes, only HTTPS is allowed, plus SSH with a deploy key. The git configurati
 ignored, including credentials, hooks and filters. The repository's credentials are passed in the environment, where
 only root and the daemon's user can read them.
 
-The repository itself names the servers of its submodules and of LFS. So those URLs must pass the same checks as its own
-URL, and get its credentials only if they are on the same server.
+Submodule and LFS URLs come from the repository's own files. So they must pass the same checks as the repository's URL,
+and get the repository's credentials only if they are on the same server.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ _SETTINGS = (
 )
 _SHA256 = "--object-format=sha256"
 _PEELED = "^{}"
-"""An annotated tag has a hash of its own. `git ls-remote` lists its commit under the name with this suffix."""
+"""The suffix under which `git ls-remote` lists the commit of an annotated tag, which has a hash of its own."""
 _PERSONAL_SCHEMES = ("https", "http", "ssh", "git")
 _MAX_SUBMODULE_DEPTH = 10
 """The maximum nesting depth of submodules."""
@@ -132,7 +132,7 @@ class Repository:
     async def check_out(
         self, branch: str, known: Commit | None, folder: Path, show: Show, extras: Extras = _ALL
     ) -> Commit:
-        """Check out the branch's newest commit, or the commit or tag `known` if given, into the empty `folder`."""
+        """Check out a commit into the empty `folder`: the commit or tag `known`, or else the branch's newest commit."""
         tag = "" if known is None else known.tag
         named = f"refs/tags/{tag}" if tag else f"refs/heads/{branch}"
         commit = await self.check_out_ref(named if known is None else known.hash or named, folder, show, extras)
@@ -241,7 +241,7 @@ class Repository:
         return url
 
     async def _read_settings(self, folder: Path, name: str, extra: str) -> dict[str, str]:
-        """Parse a git config file in the commit, or return {} if it is missing. Raises ExtraFailed for `extra`."""
+        """Parse a git config file in the commit, or return {} if it is missing. Raises ExtraFailed if it is invalid."""
         git = partial(self._git, folder, _ignore, {})
         if not await git("ls-files", "--", name):
             return {}

@@ -14,7 +14,7 @@ TRY_AGAIN = 75
 REASON_PREFIX = "\x1e"
 """The prefix of the output line that says why the deploy failed."""
 READ_PATH_PREFIX = "\x1f"
-"""The prefix of each output line that names a path which the deploy read outside the stack's folder."""
+"""The prefix of each output line that names a path that the deploy read from outside the stack's folder."""
 MASK_PREFIX = "\x1c"
 """The prefix of each output line that holds a decrypted value, which must be masked in the log."""
 WAITING_MARKER = "\x1d"
@@ -25,15 +25,15 @@ class DeployRequest(Struct, frozen=True, kw_only=True):
     """The input of the stack deploy process, sent as msgpack on its standard input.
 
     Attributes:
-        config: the pipeline's stack configuration, with the stack's build method as its format.
+        config: the pipeline's stack configuration, with its format set to the stack's build method.
         checkout: the absolute path of the repository's files, with symbolic links resolved.
         scratch: an empty directory, the only place where the process may write.
-        variables: the variables for the stack's files, in a cluster too old for secret references. Otherwise the API
-            supplies them.
+        variables: the values to interpolate into the stack's files. Set only if the cluster is too old to support
+            secret references; otherwise the API supplies the values.
         secret_values: the values of the variables from `secret_variables` and `variables_secret`. They are used only
-            for charts, and for the fields that are needed to read or build a project.
+            for Helm charts, and for the Compose fields that are needed to read or build a project.
         commit_variables: COMMIT, BRANCH and TAG, where the commit has them. All other variables override them.
-        age_keys: the keys for decrypting SOPS files. Files cannot read them as a variable.
+        age_keys: the keys for decrypting SOPS files. They are not available as variables to the stack's files.
         port: the API's port on 127.0.0.1.
         token: the run's API token.
     """

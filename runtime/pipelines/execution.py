@@ -47,7 +47,7 @@ class Execution:
         self._filled_disk = False
 
     async def __call__(self) -> None:
-        """Run the steps, until the deployment has started or, without a deployment, the last step has succeeded.
+        """Run the pipeline's steps. Returns once the deployment has started, or the last step has succeeded.
 
         For a stack, the last step lasts until the stack deploy has finished. Raises StepFailed.
         """

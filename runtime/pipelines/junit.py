@@ -27,7 +27,7 @@ class ReportInvalid(ValueError):
 def read(report: bytes, hide: Callable[[str], str] = str) -> CaseCounts:
     """Parse one report into counts of test results. Raises ReportInvalid.
 
-    `hide` masks secrets in the texts before they are truncated.
+    `hide` masks secrets in test names and failure messages before they are truncated.
     """
     reader = _Reader(hide)
     if not report.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):

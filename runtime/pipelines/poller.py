@@ -39,7 +39,10 @@ from runtime.supervision.problems import end_problem, record_problem
 log = structlog.get_logger()
 
 _REJECTION_REPEAT_S = 600.0
-"""Repeated rejections of a pipeline's runs count as one problem if it polls at most twice this far apart."""
+"""The expected maximum interval between a pipeline's rejected runs.
+
+Rejections at most twice this far apart are recorded as one ongoing problem.
+"""
 TICK_S = 2.0
 RETRY_S = 60.0
 MAX_POLL_ATTEMPTS = 10
@@ -49,7 +52,10 @@ FAILURES_BEFORE_ALERT = 3
 REPORT_INTERVAL_S = 240.0
 """The minimum interval between records of successful polls, because each record is a Raft log entry."""
 POLL_ONCE = Service("pipeline.poll", str, NOTHING, timeout_s=3.0)
-"""Asks a node to poll the named pipeline's repository soon. Gitea waits 5 s for the webhook that calls it."""
+"""The peer call that asks a node to poll the named pipeline's repository soon.
+
+The timeout is short because a webhook triggers this call, and Gitea waits only 5 s for the response.
+"""
 
 
 def choose_poller(state: State, pipeline: Pipeline) -> str:
@@ -76,8 +82,8 @@ def _choose(able: Sequence[str], pipeline: Pipeline) -> str:
 def build_run_command(state: State, pipeline: Pipeline, found: Commit) -> PushToPipeline | None:
     """Return the command that starts a run for `found`, the newest commit or tag.
 
-    Returns None if a run for it has already started, or if the latest run is in progress and has no commit yet, so that
-    it may still build this one.
+    Returns None if a run for `found` has already started, or if the latest run is in progress and has not chosen its
+    commit yet, because that run may still build `found`.
     """
     latest = runs_of(state, pipeline.name)[-1:]
     if pipeline.newest == (found.tag or found.hash) or any(

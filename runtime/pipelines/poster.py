@@ -25,7 +25,7 @@ _MAX_REDIRECTS = 5
 _RATE_LIMIT_PAUSE_S = 60.0
 """GitHub asks clients to wait this long if its rate limit response specifies no delay."""
 _MAX_PAUSE_S = 3600.0
-"""GitHub's rate limits are per hour."""
+"""The maximum delay before a retry. GitHub's rate limits are per hour."""
 
 
 class NotTaken(Exception):

@@ -109,7 +109,7 @@ class PipelineRunner:
                 await trio.sleep(backoff.next_s())
 
     def _has_ended(self, name: str) -> bool:
-        """Return whether the workspace `name` is unused by all attempts that are executing."""
+        """Return whether no attempt in progress uses the workspace `name`."""
         return all(name != workspace.volume_name(self._tools.node_id, *key) for key in self._executing)
 
     def _own_runs(self) -> dict[AttemptKey, PipelineRun]:
@@ -122,7 +122,8 @@ class PipelineRunner:
     def _plan(self, nursery: trio.Nursery) -> dict[AttemptKey, tuple[str, Work]]:
         """Return the attempts that this node should be executing, each with a label and its task.
 
-        An attempt that was handed over to the leader may finish on this node, but is not started again.
+        Once an attempt has started its deployment, the leader is responsible for it. Such an attempt may finish on this
+        node, but is not started again.
         """
         return {
             key: (f"pipeline {run.pipeline}", partial(self._execute, run, nursery))

@@ -23,9 +23,11 @@ async def run_deploy_process(
 ) -> tuple[int, str, list[str]]:
     """Run the deploy subprocess `command`, forwarding the connections of `listener` to the API meanwhile.
 
-    `while_waiting` is started when the process prints the marker line WAITS.
+    `while_waiting` is started when the process prints `WAITING_MARKER`, which means that it now only waits for the
+    deploy to finish.
 
-    Returns the exit code, the failure reason, and the paths that the process has read (see READ). Raises OSError.
+    Returns the exit code, the failure reason, and the repository paths that the process read outside the stack's
+    folder. Raises OSError.
     """
     process = await trio.lowlevel.open_process(
         oom_scores.unprotected(command),
@@ -76,7 +78,8 @@ async def _copy_output(
 ) -> tuple[str, list[str]]:
     """Copy the process's output to the log in complete lines, so that secrets can be found and masked.
 
-    Returns the failure reason and the paths read, which the process prints on lines prefixed with REASON and READ.
+    Returns the failure reason and the paths read, which the process prints on lines prefixed with `REASON_PREFIX` and
+    `READ_PATH_PREFIX`.
     """
     rest, reason, paths = b"", "", list[str]()
     async for piece in output:

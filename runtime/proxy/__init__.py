@@ -20,7 +20,7 @@ htpasswd   pure: parses files of users and hashed passwords
 apache_hashes  pure: Lua that verifies Apache-specific password hashes
 body_limit pure: Lua that limits the body size of some requests
 truncated_responses  pure: Lua that keeps a truncated response from looking complete
-durable    pure: Lua that delays responses to writes until they are replicated; `gate` releases them
+durable    pure: Lua that delays responses to writes until the data is replicated; `gate` releases them
 holding    pure: Lua and rules that hold requests while an app is briefly unavailable
 live_servers  pure: the commands that change backend servers without a reload
 assembly   builds the configuration from the cluster state, secrets and certificates
@@ -30,8 +30,8 @@ ports      the ports that the proxy listens on, and whether they are free
 haproxy    starts and reloads the HAProxy process, and sends it commands
 workers    queries individual worker processes about their connections
 old_workers  limits the old worker processes that remain after reloads
-drain      waits until a stopping replica has no requests in progress through any node
-sync       waits until the proxies of all nodes have applied the state
+drain      waits until no node's proxy has requests in progress to a stopping replica
+sync       waits until the proxies of all nodes have applied the latest cluster state
 request_metrics  request metrics for each app
 observer   reports whether routes work; `prober` probes them, and `route_health` (pure) evaluates the responses
 pages      pure: the pages that visitors see in place of an app

@@ -69,7 +69,8 @@ end)
 def script(users: Mapping[str, Iterable[User]]) -> str:
     """Return a Lua script that registers the HAProxy fetch `lua.apache_login(TARGET)`.
 
-    The fetch returns whether a request has the basic auth credentials of one of the target's users.
+    `users` maps each route's name (TARGET) to its users. The fetch returns whether a request has the basic auth
+    credentials of one of that route's users.
     """
     tables = (
         f"[{_lua_string(target)}]={{"

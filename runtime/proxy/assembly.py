@@ -60,7 +60,8 @@ class AssembledConfig(Struct, frozen=True, kw_only=True):
         certificates: the contents of the certificate files, by file name.
         relayed: the replicas to which the daemon must forward connections.
         problems: why some routes reject their clients, as pairs of domain and reason.
-        digests: for each target, a hash of the inputs that HAProxy may reject: route, users and certificate.
+        digests: for each route (`RouteTarget`), a hash of the inputs that HAProxy may reject: its settings, users and
+            certificate.
         logins: who may access the routes that require a login to the cluster.
     """
 
@@ -91,7 +92,7 @@ def assemble(
         opened: which of the HTTP and HTTPS ports can be opened.
         overlay: this node's part of the overlay network; None if the node is not in it.
         bundles: the issued certificates, by their keys in the state.
-        refused: why HAProxy rejected targets, by target digest. These targets are omitted.
+        refused: why HAProxy rejected routes, keyed by `AssembledConfig.digests`. These routes are omitted.
         floating: the floating IP addresses on which the proxy listens in addition to the addresses of `node`.
     """
     memo = memo or Memo()
@@ -158,7 +159,7 @@ def assemble(
 def assemble_servers(
     node: ThisNode, targets: Sequence[RouteTarget], overlay: LocalOverlay | None
 ) -> dict[str, dict[str, Server]]:
-    """Return the part of `Config.servers` that belongs to `targets`. Raises Unencodable."""
+    """Return the HAProxy backend servers of the routes `targets`, as in `Config.servers`. Raises Unencodable."""
     addresses, _ = _addresses(node, targets, overlay)
     return {name: own for target in targets for name, own in list_servers(target, addresses, node.folder).items()}
 
@@ -171,7 +172,11 @@ def _prepare(
     tenant: str | None,
     overlay: LocalOverlay | None,
 ) -> tuple[RouteTarget, bytes, dict[str, dict[str, str]], list[Backend]]:
-    """Return the target with its tenant set, the target's digest, and the results of `_addresses`."""
+    """Compute the cacheable inputs for one route's configuration.
+
+    Returns the route with its tenant set, its digest, its replicas' addresses, and the replicas that need the daemon's
+    relay.
+    """
     completed = target if tenant == target.tenant else replace(target, tenant=tenant)
     return completed, _digest(target, access, certificate), *_addresses(node, [target], overlay)
 
@@ -196,7 +201,7 @@ def _digest(target: RouteTarget, access: Access | None, certificate: str) -> byt
 def _certificates(
     state: State, targets: Iterable[RouteTarget], bundles: Mapping[str, PemBundle], memo: Memo
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the certificate file name for each target, and the contents of those files by name."""
+    """Return the certificate file name for each route, and the contents of those files by name."""
     choice, served, files = CertificateIndex(state.certificates), dict[str, str](), dict[str, str]()
     for target in targets:
         if target.app == API:
@@ -232,7 +237,7 @@ def _load_basic_auth(node: ThisNode, target: RouteTarget) -> Access:
 def _addresses(
     node: ThisNode, targets: Iterable[RouteTarget], overlay: LocalOverlay | None
 ) -> tuple[dict[str, dict[str, str]], list[Backend]]:
-    """Return each replica's address, by target and task, and the replicas that need the daemon's relay."""
+    """Return each replica's address, by route and task id, and the replicas that the daemon must relay to."""
     relayed: list[Backend] = []
     addresses: dict[str, dict[str, str]] = {}
     groups: dict[str, Sequence[Backend]] = {}

@@ -26,8 +26,9 @@ class Verifier(Struct, frozen=True, kw_only=True):
 
     Attributes:
         apps: the keys of the apps that the replicas belong to.
-        scheme: as in `HttpRoute`.
-        target: the path and query to send to the replicas, if a route changes the URL's own path and query.
+        scheme: the protocol that the replicas speak, as in `HttpRoute`.
+        target: the path and query to send to the replicas, if the auth server is addressed by a domain, whose route may
+            strip a path prefix.
         problem: why `backends` is empty; "" if the server merely has no healthy replicas yet.
     """
 

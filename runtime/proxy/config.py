@@ -202,8 +202,8 @@ class Config(Struct, frozen=True, kw_only=True):
         servers: the backend servers, by target and replica. These and `addresses` can change without a reload.
         files: the contents of the map files, by name. Changes require a reload.
         addresses: lists of client addresses, and of login users and tokens, by file name.
-        left_out: the omitted targets, which respond with 503, each with its `problem`.
-        targets: the other targets, without their replicas.
+        left_out: the omitted targets, which respond with 503, each with the reason in its `problem` field.
+        targets: the targets that are served, without their replicas.
         certified: the names of the targets that have a certificate.
     """
 
@@ -755,7 +755,10 @@ def _policy_rules(lists: Iterable[str], surroundings: NodeEnvironment) -> Iterat
 def _admission_rules(
     target: RouteTarget, ticket: str, lists: Iterable[str], surroundings: NodeEnvironment
 ) -> Iterator[str]:
-    """Yield the first rules of a backend, the only ones that also apply to a request that `holding` has resent."""
+    """Yield the first rules of a backend.
+
+    Only these rules also apply to a request that `holding` has queued until a replica was ready and then resent.
+    """
     route = target.route
     if route.hsts is not None:
         header = f"Strict-Transport-Security max-age={round(duration_s(route.hsts))}"

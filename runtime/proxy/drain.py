@@ -45,8 +45,8 @@ def choose_drain_timeout_s(state: State, task_id: str) -> float:
     grace_s = app.spec.stop_grace_period_s
     if not app.spec.routes or not app.spec.drain_timeout_s:
         return grace_s if _list_held_dependents(state, task_id) else 0.0
-    # Without another replica, the app may be down until this one has stopped, and a single event stream would use up
-    # any timeout.
+    # Without another replica, the app may be down until this replica has stopped, and a single event stream would use
+    # up any timeout.
     is_replaced = any(other.id != task_id and state.takes_traffic(other) for other in state.list_app_tasks(app.name))
     return max(grace_s, DRAIN_TIMEOUT_S) if is_replaced else grace_s
 
@@ -92,7 +92,8 @@ class RequestDrain:
 
     async def wait(self, task_id: str) -> None:
         """Wait until no proxy has a request in progress for the task, or until the task's drain timeout expires."""
-        # The proxy kept running without the daemon, and learns of the replica's removal no sooner than the agent.
+        # The proxy kept running without the daemon, so it may still route to a replica that the agent already knows is
+        # removed.
         is_missed = task_id not in self._get_state().tasks and self._may_choose(task_id)
         bound_s = _REMOVED_TASK_TIMEOUT_S if is_missed else choose_drain_timeout_s(self._get_state(), task_id)
         if not bound_s:

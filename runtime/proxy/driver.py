@@ -103,7 +103,7 @@ def _render_auxiliary_files(config: Config, certificates: Mapping[str, str]) -> 
 def _assemble_all(
     targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], AssembledConfig]
 ) -> AssembledConfig:
-    """Assemble the configuration for `targets`, closing all routes of any app that causes an unexpected error."""
+    """Assemble the configuration for `targets`, disabling all routes of any app that causes an unexpected error."""
 
     def assemble_apps(apps: Sequence[str]) -> AssembledConfig:
         chosen = frozenset(apps)
@@ -129,7 +129,7 @@ class ProxyDriver:
         to_api: passes a connection for the API's domain to the API; None if this node must not serve that domain.
         gate: handles HAProxy's requests to confirm that a write is replicated before its response is sent.
         requests: the path of the access log.
-        local_overlay: returns this node's share of the overlay network, or None if the node is not in the overlay.
+        local_overlay: returns this node's overlay network settings, or None if the node is not in the overlay.
         caught_up: returns once this node's copy of the state is up to date. Until then, a running proxy is left
             unchanged.
     """

@@ -26,9 +26,10 @@ SOCKET = "relays/durable"
 TIMEOUT_S = 55
 """How long a response waits for the daemon, which may be restarting."""
 SKIP_RETRY_IF_BUSY = "http-request disable-l7-retry if { be_sess_rate gt 1000 }"
-"""Disables retries on busy routes. To retry a read, HAProxy copies its buffer, which costs a fifth of peak throughput.
-On a busy route, no connection stays idle for longer than a request takes, so a read that fails on an idle connection is
-no different from the requests that were in progress.
+"""Disables retries on busy routes.
+
+To retry a read, HAProxy copies its buffer, which costs a fifth of peak throughput. On a busy route, connections are
+idle only briefly, so a read that fails on an idle connection is no worse than the failure of the requests in progress.
 """
 _SUFFIX = ":writes"
 _TAIL_BYTES = 16384
@@ -188,7 +189,7 @@ def write_backend_selector(target: str, condition: str, folder: Path) -> str:
 
 def write_rules(target: RouteTarget) -> Iterator[str]:
     """Yield the extra lines that precede the normal backend's lines in the write backend. Raises Unencodable."""
-    # The response to a resent request was confirmed where that request arrived.
+    # The response to a resent request was already confirmed by the worker that received the resent request.
     namespace, is_success = bare_name(target.namespace), f"{{ status 200:399 }} !{WAS_RESENT}"
     yield f"filter lua.durable_body {namespace}"
     # Behind a filter, the kernel would otherwise wait 200 ms for more data after each chunk of a stream.

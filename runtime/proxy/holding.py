@@ -4,9 +4,9 @@ Each backend has a backup server, `SERVER`, whose weight encodes the route's `Ho
 ends without a reload, and no Lua runs while the weight is 0.
 
 The backup server forwards through a Unix socket to the same backend in the newest worker. Two kinds of requests are
-resent this way. Requests that failed to connect to a lost replica have already passed the rules, and could not be held
-otherwise. Requests in an old worker would never reach the next replica, because old workers reject commands that change
-servers.
+resent this way. The first kind failed to connect to a lost replica: these are already past the hold rules, and could
+not be held otherwise. The second kind waits in an old worker: these would never reach the next replica, because old
+workers reject commands that change servers.
 
 This module does no I/O.
 """
@@ -31,11 +31,13 @@ PROBE_AGENT = "hivemind-probe"
 WAS_RESENT = f"{{ srv_name -m str {SERVER} }}"
 """HAProxy condition that matches responses to resent requests, which have already passed the backend once."""
 TICKET_FORMAT = "unique-id-format %[var(txn.ticket)]"
-"""Frontend line that puts a resent request's ticket and deadline into its PROXY protocol header."""
+"""Frontend line that puts a resent request's ticket (which identifies its backend) and deadline into its PROXY protocol
+header.
+"""
 MAX_PER_ROUTE = 1000
 MAX_PER_NODE = 4000
 _FAIR_SHARE = 50
-"""Once half of the node's limit is used, only routes with fewer held requests may hold more."""
+"""Once half of the node's limit is used, only routes with fewer held requests than this may hold more."""
 _SOCKET = "hold.sock"
 _DEADLINES = "deadlines.map"
 """Map file from each backend to the deadline of the first request in its current hold."""

@@ -13,7 +13,7 @@ from runtime.proxy.config import Server
 
 _SOCKET = "unix@"
 Servers = Mapping[str, Mapping[str, Server]]
-"""Servers by route target and replica."""
+"""HAProxy servers, by route target (a route with its replicas) and then by replica."""
 
 
 def _update_commands(name: str, now: Server, server: Server) -> Iterator[str]:

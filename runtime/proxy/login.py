@@ -27,8 +27,10 @@ TABLES = {
 }
 """Stick tables of used login codes, and of open requests (keyed by ``ADDRESS:PORT|TARGET|SESSION``)."""
 STRIP_IDENTITY = "http-request del-header '(?i)^remote[^a-z0-9](user|groups|name|email)$' -m reg"
-"""Removes client-supplied identity headers, with any separator, since CGI, WSGI and PHP treat those spellings as one
-name. Apps that trust the first two headers often trust all four.
+"""Removes client-supplied identity headers: `Remote-User`, `Remote-Groups`, `Remote-Name` and `Remote-Email`.
+
+Any separator matches, since CGI, WSGI and PHP treat those spellings as one name. The proxy sets only the first two
+headers, but apps that trust them often trust all four.
 """
 _REVOKED = "login-revoked.list"
 _ATTRIBUTES = "Path=/; Secure; HttpOnly; SameSite=Lax"

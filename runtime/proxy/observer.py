@@ -66,7 +66,7 @@ class _Route:
     Attributes:
         judged_s: the trio time since which the route's errors count against its health.
         refusals: consecutive probes that the proxy did not accept. A reload may close a single probe's connection.
-        deployments: as in `Trouble`.
+        deployments: the IDs of the deployments that were running when the failure began, and may have caused it.
     """
 
     def __init__(self, target: RouteTarget, row: DomainHealth | None, node_id: str, counted: RequestCounts) -> None:
@@ -190,7 +190,10 @@ class DomainObserver:
             route.target, self._routes[target.name] = target, route
 
     def _update_monitored(self, state: State, config: Config, route: _Route) -> bool:
-        """Update and return whether the route's errors count. They do not while its first or next replica starts."""
+        """Update and return whether the route's errors count against its health.
+
+        Errors are ignored while the route is waiting for its first replica, or for a replacement during a rollout.
+        """
         target, was_judged = route.target, route.is_judged
         app = state.apps.get(target.app)
         if target.app == API or target.route.redirect is not None:
@@ -253,7 +256,7 @@ class DomainObserver:
             self._record_evidence(route, partial(route.watch.record_probe, probe))
 
     def _record_evidence(self, route: _Route, add_evidence: Callable[[], None]) -> None:
-        """Add evidence to the route's watch, and record which deployments were running when a failure began."""
+        """Run `add_evidence` to update the route's health. If a failure begins, record the running deployments."""
         before = route.watch.verdict, route.answers
         has_worked = route.watch.has_worked
         add_evidence()

@@ -38,7 +38,9 @@ _DECODINGS = 3
 _DECODE = 'regsub("%(?![0-9a-f]{2})",%25,gi),url_dec'
 """URL-decodes a path, leaving any `%` that starts no valid escape unchanged. `url_dec` alone would fail on it."""
 _AMBIGUOUS = r"(?i)%00|%u[0-9a-f]{4}|%c[01]%[89ab]|^/[/\\]|/[^/;]*+;[^/]*?(%2f|%5c|\\)"
-"""Matches NUL, alternative encodings of ASCII, a prefix that URL parsers read as a host, or a slash in a parameter."""
+"""Matches ambiguous paths: NUL, alternative encodings of ASCII, a prefix that URL parsers read as a host, or a slash in
+a parameter.
+"""
 _DOT_SEGMENTS = r"/[.][.]? *([/?#]|$)"
 _FOLDS = ((r"\x5c", "/"), (r";[^/]*", ""), (r"[\x01-\x1f\x7f]", ""))
 _LAST_FOLDS = ((r"[?#].*", ""), (r"(?<![. ])[. ]++(?=/|$)", ""), (r"/+", "/"), (r"(?<=.)/$", ""), (r"\x20", "+"))

@@ -32,7 +32,7 @@ class RequestCounts(Struct, frozen=True, kw_only=True):
     """Metrics of the requests that this node has proxied to an app or a replica.
 
     Attributes:
-        answers: the number of responses per status class, in the order of CLASSES.
+        answers: the number of responses per status class, in the order of `STATUS_CLASSES`.
         response_s: the sum of the response times.
         received_bytes, sent_bytes: bytes received from and sent to clients.
     """
@@ -227,7 +227,7 @@ def parse_stats(answer: str) -> _WorkerCounters | None:
     except (ValueError, IndexError):
         return None
     for target, _ in [key for key in rows if key[1] == holding.SERVER]:
-        # A resent request is counted again where it arrives.
+        # A resent request is counted again by the worker that receives it.
         if (resent := rows.pop((target, holding.SERVER))) != _ZERO_COUNTERS and (target, _BACKEND) in rows:
             rows[target, _BACKEND] = rows[target, _BACKEND].minus(resent)
     return rows

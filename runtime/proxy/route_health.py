@@ -44,7 +44,9 @@ class Probe(Struct, frozen=True):
 
 
 class Verdict(Struct, frozen=True):
-    """A diagnosed failure of a route. The fields have the same meaning as in `Trouble`."""
+    """A diagnosed failure of a route: the reason, whether the route is merely slow, and whether the failure is
+    persistent.
+    """
 
     reason: str
     is_slow: bool = False

@@ -186,7 +186,7 @@ def _choose_hold(state: State, app: App, before: Sequence[RouteTarget]) -> Hold:
 
 
 def _closed_targets(app: App) -> tuple[RouteTarget, ...]:
-    """Return closed placeholder targets, which keep other routes from receiving the requests of `app`."""
+    """Return placeholder targets that serve no requests, so that other routes do not receive the requests of `app`."""
     return tuple(
         RouteTarget(
             app=app.name, namespace=app.spec.namespace, route=route, strategy="", replicas=(), problem=UNEXPECTED
@@ -221,7 +221,7 @@ def _strategy(service: Service | None) -> str:
 
 
 def _affects_verifiers(targets: Iterable[RouteTarget], apps: Set[str]) -> bool:
-    """Return whether a change to the replicas of `apps` may affect a verifier of `targets`."""
+    """Return whether a change to the replicas of `apps` may affect a forward authentication server of `targets`."""
     verifiers = (target.verifier for target in targets if target.verifier is not None)
     return bool(apps) and any(each.problem or not each.apps.isdisjoint(apps) for each in verifiers)
 
@@ -255,7 +255,7 @@ class TargetTable:
         self._state = State()
         self._by_app: dict[str, tuple[RouteTarget, ...]] = {}
         self._verified: set[str] = set()
-        """The apps with a target that has a verifier."""
+        """The apps with a route that uses forward authentication."""
         self._holding: set[str] = set()
         self._apps = UnitErrorBoundary("app")
 

@@ -1,4 +1,4 @@
-"""The cluster's built-in image registry. Each image is stored on two nodes; every node serves all on loopback.
+"""The cluster's built-in image registry. Each image is stored on two nodes, and every node serves it on loopback.
 
 blobs         stores blobs by digest on this node's disk
 digests       pure: blob digests and blob errors

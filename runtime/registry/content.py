@@ -97,8 +97,8 @@ class _Contents(Struct, frozen=True):
 class Content:
     """Reads and stores the cluster's images on behalf of this node.
 
-    A namespace may read the blobs that its images refer to, and blobs that it recently uploaded here or looked up with
-    `size`. Blobs of other namespaces are invisible to it, even if this node stores them.
+    A namespace may read the blobs that its images refer to, and blobs that it recently uploaded to this node or looked
+    up with `size`. A namespace cannot see the blobs of other namespaces, even if this node stores them.
 
     The two locks prevent a blob from being copied twice concurrently to or from a backup repository.
     """
@@ -287,10 +287,10 @@ class Content:
         return sorted(ready, key=lambda node_id: (node_id not in known, node_id != self._node_id))
 
     async def publish(self, namespace: str, image: str, data: bytes, *, tag: str | None, origin: Origin | None) -> str:
-        """Store a manifest, name its image `image`:`tag`, and return the digest.
+        """Store a manifest, tag its image as `image`:`tag`, and return the digest.
 
-        Without a tag, the image has no name: an index may follow that refers to it. On return, the whole image is on
-        two nodes, or on one if no other is ready.
+        Without a tag, the image has no name: a multi-architecture index that refers to it may be pushed later. On
+        return, the whole image is on two nodes, or on one if no other node is ready.
 
         Raises:
             ImageRefused: the manifest is invalid, or a blob is missing.

@@ -18,7 +18,7 @@ from consensus.store.state import State
 
 COPIES = 2
 REPLACED_RETENTION_S = 3600.0
-"""How long an unused image is kept after its name moves to another image. A deploy may be about to use it."""
+"""How long an unused image is kept after its tag moves to another image. A deploy may be about to use the old image."""
 UNTAGGED_RETENTION_S = 86400.0
 """How long an untagged image is kept. An index that refers to it may follow, once other machines have built the images
 for their architectures.
@@ -74,7 +74,7 @@ def get_repository(key: str) -> str:
 
 
 def plan_copies(state: State, node_id: str, now_s: float) -> Iterator[PendingCopy]:
-    """Yield the copies that `node_id` must make: under-replicated images whose first ready holder it is.
+    """Yield the copies that `node_id` must make: under-replicated images for which it is the first ready holder.
 
     Copies on restarting nodes still count. Copies on removed nodes are replaced immediately.
     """
@@ -152,7 +152,9 @@ def find_unused(
 
 
 def _without_index(images: Collection[ClusterImage], now_s: float, steps: Steps) -> set[tuple[str, str]]:
-    """Return the (namespace, digest) pairs of untagged images that an index may still refer to later."""
+    """Return the (namespace, digest) pairs of recent untagged images, which a later multi-architecture index may refer
+    to.
+    """
     untagged = [row for row in images if row.name.endswith(":")]
     waiting = {
         (row.namespace, version.digest)

@@ -12,7 +12,9 @@ from msgspec import Struct, field
 from consensus.model.origin import Origin
 
 TOKEN_USER = "_token"
-"""The user name for sending a token as the password, since Docker supports no other way. No real user can have it."""
+"""The user name under which a token is sent as the password, since Docker supports no other way. No real user can have
+this name.
+"""
 
 Bytes = bytes | bytearray | memoryview
 
@@ -57,8 +59,10 @@ RegistryHandler = Callable[[RegistryRequest, RegistryCaller], Awaitable[Registry
 UserRequestHandler = Callable[[RegistryRequest, str], Awaitable[RegistryResponse]]
 """Handler for a request with user credentials. The second argument is the client's IP address."""
 LOOPBACK_HEADER = "Hivemind-Registry"
-"""Header in responses to ``/v2/``. It holds the host and port of the node's loopback registry, where users may push
-without TLS, and a random token. A client that gets the same token from that address is on the same machine.
+"""Header in responses to ``/v2/`` that lets a client detect that it runs on the node's machine.
+
+The header holds the host and port of the node's loopback registry, where users may push without TLS, and a random
+token. A client that gets the same token from that address is on the same machine.
 """
 
 

@@ -207,8 +207,8 @@ class NodeScans:
         name = self._name(request)
         digest = digest_in(name)
         first_read_at_s = self._now_s() if outdated is None else outdated.first_read_at_s
-        # All users of a namespace may read its images in the cluster's registry. For other images, their registry
-        # decides.
+        # All users of a namespace may read its images in the cluster's registry. For other images, the external
+        # registry decides on access.
         is_allowed = request.confirmed or name != request.image
         if digest and is_allowed and (known := await recall(digest)) is not None:
             return known

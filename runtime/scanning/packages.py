@@ -39,7 +39,7 @@ class PackageList(Struct, frozen=True, kw_only=True):
     def may_grow(self) -> bool:
         """Whether a newer Java database might identify more archives.
 
-        A database published after the image was first read already knows its libraries.
+        A database that was published after the image was first read already knows the image's libraries.
         """
         return bool(self.unidentified) and self.java_updated_at_s < self.first_read_at_s
 

@@ -29,8 +29,8 @@ log = structlog.get_logger()
 
 INTERVAL_S = 60.0
 TAKEOVER_AFTER_S = 3600.0
-"""How long scanning an image is left to the nodes that run it. After that, they are assumed to lack a scanner, and
-another node pulls the image.
+"""How long an unscanned image is left to the nodes that run it. After that, those nodes are assumed to lack a scanner,
+and another node pulls and scans the image.
 """
 
 

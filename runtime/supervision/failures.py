@@ -85,7 +85,10 @@ class Failures:
             self._changed.set()
 
     def release(self, part: str) -> None:
-        """Let a component's persistent errors expire, because after a restart it does not know which ones to clear."""
+        """Let a component's persistent errors expire.
+
+        After a restart, the component does not know which errors it should clear.
+        """
         for (name, _), entry in self._entries.items():
             if name == part:
                 entry.until_s = min(entry.until_s, trio.current_time() + QUIET_S)

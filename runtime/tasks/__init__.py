@@ -1,6 +1,8 @@
 """Runs this node's tasks. A task is one container of an app or job, including its in-place replacements.
 
-lifecycle          pure: the state machine of one task; takes `inputs`, returns `effects`
+Modules marked "pure" do no I/O.
+
+lifecycle          pure: the state machine of one task; takes the events in `inputs`, returns the `effects` to perform
 status             pure: derives the reported status from the container's state
 restarts           pure: whether and when an exited container is restarted; `pauses`: all other delays
 restart_grace      pure: how long a container may fail a Docker-style health check before it is restarted
@@ -13,13 +15,13 @@ container_spec     pure: translates an app's spec into the engine's container sp
 service_links      pure: Kubernetes-style environment variables for Services
 
 replica            pure: when each container of a replica with sidecars may start and stop
-side_specs         pure: the specs of the containers beside the main one
+side_specs         pure: the specs of sidecars and init containers
 
 driver             feeds inputs to the lifecycles and performs their effects
 replicas           orders the starts and stops of each replica's containers
 fences             the interface for fencing replicas whose volumes fail over
 dependents         stops the replicas of deleted apps in reverse dependency order
 operations         executes operations on the engine; `image_pulls` shares pulls between tasks
-temporary_image_tags  keeps containers from using an image that a build has temporarily tagged with their image's name
+temporary_image_tags  stops containers from getting the wrong image while a build has temporarily moved a tag
 status_reporter    sends status changes to the cluster in batches
 """

@@ -103,7 +103,7 @@ class StartProbes(Struct, frozen=True):
     """Start the health checks for the container run identified by `restart_count`.
 
     If there are no checks, only record that the task is running. `health`, `message` and `findings` are the result so
-    far. `service` is as in `Probed`.
+    far. `service` names the service whose check this is, if any.
     """
 
     restart_count: int
@@ -115,7 +115,9 @@ class StartProbes(Struct, frozen=True):
 
 
 class StartPortCheck(Struct, frozen=True):
-    """Probe the awaited ports of the container run `restart_count` until they are listening.
+    """Probe the ports that the task must listen on before it serves, until they are open.
+
+    `restart_count` identifies the container run.
 
     `serves` says whether the task already receives requests.
     """
@@ -127,7 +129,7 @@ class StartPortCheck(Struct, frozen=True):
 
 
 class StopPortCheck(Struct, frozen=True):
-    """Stop the probes of the awaited ports."""
+    """Stop the probes that `StartPortCheck` started."""
 
 
 class StartListenerCheck(Struct, frozen=True):

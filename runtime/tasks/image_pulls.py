@@ -36,7 +36,8 @@ Listener = Callable[[PullProgress], None]
 REFUSAL_BACKOFF_S = 60.0
 """How long to avoid retrying credentials that a registry has rejected.
 
-Tasks first retry within fractions of a second, and registries lock users out after a few wrong passwords.
+Without this delay, tasks would retry within fractions of a second, and registries lock users out after a few wrong
+passwords.
 """
 _DISK_FULL = "no space left on device"
 _RESOLVE_TAG_HINT = "; `stack deploy --pull always` or `app update --image` looks its tag up again"
@@ -425,7 +426,10 @@ class ImagePulls:
 
 
 def _may_replace(request: ImageRequest, failure: EngineError) -> bool:
-    """Return whether another source may replace the registry, and the failure was not caused by this node."""
+    """Return whether another node or a backup may supply the image after the registry failed.
+
+    Not if this node caused the failure, a user is waiting for the pull, or a specific platform was requested.
+    """
     is_local = isinstance(failure, EngineUnavailable | ForeignImage) or _DISK_FULL in str(failure)
     return not (is_local or request.by_user or request.platform)
 

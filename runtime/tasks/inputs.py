@@ -22,12 +22,12 @@ class Desired(Struct, frozen=True):
 
     Attributes:
         service_checks: the health checks of the app's services, by service name. "" is the app's own service.
-        is_observed: the same as `Observations.is_enabled`.
-        awaited_ports: the same as `Observations.awaited`.
+        is_observed: whether closed ports and crash loops affect the task's health; see `Observations.is_enabled`.
+        awaited_ports: the ports that must be listening before the task serves; see `Observations.awaited`.
         has_mirrors: whether other nodes have copies of the task's volumes, and may have taken them over.
         reports_listening: whether the cluster needs `TaskStatus.listens`.
         must_complete: whether another app waits for the task to finish.
-        expected_ports: the same as `Observations.expected`.
+        expected_ports: the ports on which the container is expected to listen; see `Observations.expected`.
     """
 
     task: Task
@@ -134,7 +134,10 @@ class Cancelled(Struct, frozen=True):
 
 
 class Progressed(Struct, frozen=True):
-    """A progress update for a pull, or the reason why a start is waiting, which `waits_for` also gives as data."""
+    """A progress update for a pull, or the reason why a start is waiting.
+
+    `waits_for` is set if the start waits for another task that writes to the same volume.
+    """
 
     number: int
     message: str
@@ -156,7 +159,7 @@ class Probed(Struct, frozen=True):
 
 
 class PortsProbed(Struct, frozen=True):
-    """The result of probing the awaited ports of the container run `restart_count` changed."""
+    """The result of the probes that `StartPortCheck` started has changed. `restart_count` identifies the run."""
 
     restart_count: int
     health: Health

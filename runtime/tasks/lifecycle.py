@@ -135,8 +135,8 @@ class TaskLifecycle:
     def _may_start(self) -> bool:
         """Whether the container may be started.
 
-        Without a leader, starts are permitted but removals are not. A task that must never run twice at once waits in
-        that case, because the cluster may have moved it to another node.
+        While the cluster has no leader, starts are normally permitted. But a task that must never run twice at once
+        waits for a leader, because the cluster may have moved it to another node.
         """
         once = self._runs_once or self._has_mirrors or (self._spec is not None and self._spec.keep_lost)
         return self._permitted.start and (self._permitted.remove or not once)
@@ -534,7 +534,7 @@ class TaskLifecycle:
         that the cluster dropped while this daemon was hung, because this node's proxy and firewall rules kept sending
         it requests.
         """
-        # Some services may send requests although the check of another one fails.
+        # The replica may still get requests through some services, even if another service's check fails.
         serves = self.status.serves or (self.status.health.serves and isinstance(self.status.service_health, dict))
         drain_s = self._spec.drain_timeout_s if serves and self._spec is not None else 0
         until_s = self._pauses.drains_until_s(now_s, drain_s)

@@ -127,7 +127,7 @@ class Observations:
     ) -> list[Effect]:
         """Return the effects that start monitoring this run's listening ports, if the cluster needs them.
 
-        Also starts the run's wait for its inferred ports.
+        Also start waiting for the container to listen on its inferred ports, such as those that its image exposes.
         """
         expected, wait = self.expected, None
         reports_ports = expected is not None
@@ -185,7 +185,8 @@ class Observations:
     def _find_target(self, checks: Checks | None, container: ContainerState) -> PortTarget | None:
         """Return the ports to probe, or None.
 
-        A health check replaces the probing of published ports, but not the probing of a route's port.
+        If the container has a health check, its published ports are not probed. A port that the reverse proxy routes to
+        is always probed.
         """
         awaited = self.awaited
         if awaited is None or container.address is None or (_has_check(checks) and not awaited.is_routed):

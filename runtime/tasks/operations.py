@@ -221,14 +221,15 @@ class Operations:
     def _as_created(self, operation: Start) -> AppSpec:
         """Return the spec with only the volumes that the existing container mounts.
 
-        Volumes that were adopted from the container are mounted only by its successors.
+        An anonymous volume that still waits for this container's data is mounted only by the containers that replace
+        it.
         """
         spec = self._with_claimed(operation.task_id, operation.spec)
         own = [mount for mount in spec.volumes if not self._anonymous.awaits_data(mount.name)]
         return spec if own == spec.volumes else _apply_to_spec(spec, lambda container: replace(container, volumes=own))
 
     async def _remove(self, operation: Remove) -> None:
-        """Remove a container, but not the data that its successors need."""
+        """Remove a container, but keep the anonymous volumes that its replacements need."""
         former, engine_id = operation.former, operation.engine_id
         known = None if former is None else self._container(former.task.id)
         # The state that is recorded when a container is created lacks the volumes that the engine added, so inspect it.

@@ -31,8 +31,8 @@ class StatusReporter:
     others on this node are still starting, because clients usually wait for all of them.
 
     Reports are kept until the cluster accepts them. After an error, they are resent after a second, or as soon as the
-    cluster state changes. After a rejection, which a lost node gets until its daemon has restarted, they are resent
-    when the cluster's record of this node changes.
+    cluster state changes. The cluster rejects the reports of a node that it has declared lost, until the node's daemon
+    has restarted. Rejected reports are resent when the cluster's record of this node changes.
 
     `noted` is called immediately with the task's id and each new status.
     """
@@ -134,7 +134,7 @@ class StatusReporter:
                 await self._sooner.wait()
 
     async def _send_batch(self) -> bool:
-        """Send up to `MAX_BATCH` reports of each kind. Return True if they were accepted and no more were waiting."""
+        """Send up to `MAX_BATCH` statuses and as many removals. Return True if they were accepted and none are left."""
         waiting = dict(list(self._reports.items())[:MAX_BATCH])
         removed = list(self._removed)[:MAX_BATCH]
         index, state = self._fsm.watch.index, self._fsm.state

@@ -97,8 +97,9 @@ class TemporaryImageTags:
     async def lend(self, images: Mapping[str, str]) -> AsyncIterator[None]:
         """Point each tag in `images` at its image id until the end of the block. Raises `EngineError`.
 
-        The tags must be in the form that `tagged` returns. This first restores all overdue tags, so a build needs it
-        even if `images` is empty. It also waits for the engine calls that are using the tags.
+        The tags must be in the form that `tagged` returns. This first restores all tags that earlier builds left
+        reassigned, so a build must call it even if `images` is empty. It also waits for the engine calls that are using
+        the tags.
         """
         await self.restore_tags()
         while any(self._users[name] for name in images):
@@ -114,7 +115,10 @@ class TemporaryImageTags:
                 await self.restore_tags()
 
     async def restore_tags(self, image: str | None = None) -> None:
-        """Restore the overdue tag of `image`, or all overdue tags, to their normal images. Raises `EngineError`."""
+        """Point the tag of `image` back at its normal image, unless the running build uses it.
+
+        Without `image`, do so for all reassigned tags. Raises `EngineError`.
+        """
         for name in list(self._loans) if image is None else [_name(image)]:
             if self._is_overdue(name):
                 async with self._changing:
@@ -123,7 +127,7 @@ class TemporaryImageTags:
                         await self._store({other: loan for other, loan in self._loans.items() if other != name})
 
     async def run(self) -> None:
-        """Periodically restore overdue tags, including those that nothing is using. Runs until cancelled."""
+        """Periodically restore the tags that finished builds have left reassigned. Runs until cancelled."""
         while True:
             try:
                 await self.restore_tags()

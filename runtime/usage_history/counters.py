@@ -83,7 +83,7 @@ class UsageReader:
         self._known = known
         if by_processes:
             for engine_id, (cpu_s, memory_bytes) in process_trees.usage(by_processes, self._proc).items():
-                # A group also counts the CPU time of processes that have ended.
+                # A cgroup also counts the CPU time of processes that have ended.
                 used = found.get(engine_id) or ContainerUsage(cpu_s=cpu_s, memory_bytes=0)
                 found[engine_id] = replace(used, memory_bytes=memory_bytes)
         return {engine_id: _with_network(used, known[engine_id].network) for engine_id, used in found.items()}

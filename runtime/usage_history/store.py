@@ -15,14 +15,14 @@ from runtime.usage_history.series import CPU, MEMORY, METRIC_COUNT, REQUEST_METR
 from runtime.usage_history.usage import Usage, UsageQuery, UsageSeries
 
 SLOT_S = 15
-"""The length of a time slot, which is the interval between two samples. All nodes sample at its multiples."""
+"""The length of a time slot, which is the interval between two samples. All nodes sample at multiples of it."""
 KEPT_SLOTS = 6 * 3600 // SLOT_S
 MAX_SAMPLES = 600_000
 """The limit on stored samples, which take at most 12 MB. With more than 400 containers, the history gets shorter."""
 MAX_REQUEST_SAMPLES = 300_000
-"""The limit on request samples of individual replicas, which may run on any node: 4 MB.
+"""The limit on request samples of individual replicas, which may run on any node. They take at most 4 MB.
 
-Exceeding it shortens only their history.
+Exceeding the limit shortens only the request history of replicas.
 """
 MAX_DELETED_CONTAINERS = 200
 """The number of containers of deleted apps and jobs whose samples are kept."""
@@ -68,7 +68,7 @@ class UsageStore:
     """Holds the usage samples of the last hours.
 
     Attributes:
-        node: the samples of the machine itself. Slots without one were not sampled.
+        node: the samples of the machine itself. A time slot that is missing here was not sampled at all.
     """
 
     def __init__(self, node_id: str) -> None:
@@ -108,11 +108,9 @@ class UsageStore:
         self._drop_old(slot)
 
     def forget_deleted(self, exists: Callable[[Owner], bool]) -> None:
-        """Drop the history of deleted apps and jobs.
+        """Drop the history of deleted apps and jobs, except for the `MAX_DELETED_CONTAINERS` newest containers.
 
-        The `MAX_DELETED_CONTAINERS` most recently sampled containers keep theirs.
-
-        Otherwise, where each deploy or job has a new name, they would displace the history of running containers.
+        If each deploy or job has a new name, their history would otherwise displace the history of running containers.
         """
         deleted = [name for name, owner in self._owners.items() if not exists(owner)]
         for name in _oldest(self._containers, deleted):

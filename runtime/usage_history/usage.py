@@ -17,7 +17,8 @@ class UsageQuery(Struct, frozen=True, kw_only=True):
 
     Attributes:
         since_s, until_s: the time range in Unix seconds.
-        step_s: the length of the intervals over which metrics are averaged. Intervals begin at multiples of it.
+        step_s: the length of the intervals over which metrics are averaged. Intervals begin at multiples of this
+            length.
         app: the bare name of an app or job in `namespace`; "" for all.
     """
 
@@ -58,7 +59,7 @@ class UsageSeries(Struct, frozen=True, kw_only=True):
 
     Attributes:
         name: the node's id, the key of the app or job, or the container's id.
-        namespace: that of the app or job; "" for nodes.
+        namespace: the namespace of the app or job; "" for nodes.
         app: the key of the container's app or job; "" for nodes.
     """
 

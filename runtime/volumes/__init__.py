@@ -2,7 +2,8 @@
 
 archives/          volume archives: compressed, optionally encrypted tar streams
 backups/           scheduled backups of this node's volumes, as file archives or database dumps
-copying/           local copies of volume data: snapshots before updates, undo copies and moves into the storage pool
+copying/           local copies of volume data: snapshots before updates, undo copies (retained to revert an operation)
+and moves into the storage pool
 fence/             fencing: blocks a volume writer's traffic when its lease expires, to prevent split brain
 folders/           volumes of type `folder`: read-only files that any node can mount
 kept/              inspects and recovers the unreplicated files that a failover left on a volume's former writer

@@ -90,7 +90,7 @@ def write_file(
     A replaced file keeps its owner and permissions. A new file belongs to the owner of its directory.
 
     Args:
-        version: the version that the existing file must have, ABSENT if it must not exist, or "" for any.
+        version: the version that the existing file must have, `ABSENT_VERSION` if it must not exist, or "" for any.
         in_place: overwrite the file instead of renaming over it. Needed if containers mount this single file, since
             they would keep seeing the old file after a rename.
         keep: called before an existing file is replaced.

@@ -54,7 +54,7 @@ class VolumeCleaner:
 
     Attributes:
         in_use: the number of operations that are reading or replacing each volume's data. A volume deleted during its
-            backup is retained until the backup ends, which would otherwise miss files.
+            backup is retained until the backup ends, so that the backup misses no files.
     """
 
     def __init__(self, engine: Engine, provider: VolumeProvider, proposer: Proposer) -> None:

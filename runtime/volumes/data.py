@@ -147,7 +147,7 @@ class VolumeData:
                 try:
                     yield pieces
                 except Exception as error:
-                    # Raised below: the nursery would wrap it into an exception group.
+                    # Raise the error below, because the nursery would wrap it in an exception group.
                     failure = error
                 nursery.cancel_scope.cancel()
             if failure is not None:
@@ -245,9 +245,9 @@ class VolumeData:
     ) -> AsyncIterator[tuple[VolumeState, bool]]:
         """Yield the staging copy `engine_name` for a restore, and whether it is a snapshot of the volume `origin`.
 
-        If it is not a snapshot, it is empty or contains the data from an earlier attempt. It is synced to disk after
-        the block. If the block fails, the copy is removed unless `is_resumable` accepts it, in which case it is
-        discarded when the restore ends.
+        A copy that is not a snapshot is empty, or contains the data from an earlier attempt. The copy is synced to disk
+        after the block. If the block fails, the copy is removed, unless `is_resumable` returns true for its directory.
+        Such a copy stays until the restore ends.
         """
         source = await self.locate(origin) if origin and is_pooled(engine_name) else None
         is_snapshot = source is not None and await _can_snapshot(origin, source)
@@ -496,7 +496,9 @@ class VolumeData:
             yield self._directory(name, found), new
 
     def _belongs_in_pool(self, name: str, like: str) -> bool:
-        """Return whether a new copy belongs in the storage pool. An unrecorded clone follows its source."""
+        """Return whether a new copy belongs in the storage pool. A clone that has no record yet follows its source
+        volume.
+        """
         state = self._provider.state()
         is_wanted = is_in_pool(state, like) or (name in state.volumes and belongs_in_pool(state, name))
         return is_wanted and can_have_pool(state, self._node_id)
@@ -606,7 +608,7 @@ async def _can_snapshot(name: str, found: VolumeState) -> bool:
 def _take_snapshot(subvolume: Path, snapshot: Path) -> bool:
     """Take a read-only snapshot, or return False if btrfs has made the pool read-only.
 
-    A read-only pool cannot change, so it can be read directly, and it needs a backup all the more.
+    A read-only pool cannot change, so the caller can back it up without a snapshot.
     """
     try:
         btrfs.snapshot(subvolume, snapshot, read_only=True)
@@ -618,7 +620,7 @@ def _take_snapshot(subvolume: Path, snapshot: Path) -> bool:
 
 
 class ArchiveChunks(AsyncIterator[bytes]):
-    """Iterates over the chunks of an archive that a worker thread packs, staying a few chunks ahead.
+    """Iterates over the chunks of an archive that a worker thread packs, at most a few chunks ahead.
 
     `finish` is called after the last chunk is packed. If it raises VolumeError, the archive is incomplete. After the
     last chunk, `warning` holds the warning from `write_archive`. `is_snapshot` says whether all files are from the same

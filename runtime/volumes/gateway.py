@@ -138,7 +138,9 @@ class KeptChanges(Struct, frozen=True):
 LIST_KEPT = Service("volume.list_kept", KeptSelection, KeptChanges, _READ_TIMEOUT_S, VOLUME_ERRORS)
 PACK_KEPT = declare_download("volume.pack_kept", KeptSelection, VOLUME_ERRORS)
 RECOVER_KEPT = Service("volume.recover_kept", KeptSelection, int, _COPY_TIMEOUT_S, VOLUME_ERRORS)
-"""Copies missing files back, and returns how many. `KeptFiles` serves these three services on the copy's node."""
+"""Copies missing files from a retained copy back to the volume, and returns their number. `KeptFiles` serves this and
+the two preceding services on the copy's node.
+"""
 LIST_FILES = Service("volume.list_files", FileRequest, Directory, _READ_TIMEOUT_S, VOLUME_ERRORS)
 READ_FILE = declare_download("volume.read_file", FileRequest, VOLUME_ERRORS)
 WRITE_FILE = declare_upload("volume.write_file", FileRequest, WrittenFile, VOLUME_ERRORS, ArchiveRefused)
@@ -148,14 +150,14 @@ POOL_CAPACITY = Service("volume.pool_room", NOTHING, int, _READ_TIMEOUT_S, VOLUM
 COPY = Service("volume.copy", CopyRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 FETCH = Service("volume.fetch", FetchRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 ARRIVED = Service("volume.arrived", str, NOTHING, _READ_TIMEOUT_S, VOLUME_ERRORS)
-"""Notifies a node that the cluster state now records whether transferred data belongs there. Only older versions wait
-for this.
+"""Notifies a node that the cluster has recorded the outcome of a data transfer to it. Only older versions wait for
+this.
 """
 LIST_STORED_BACKUPS = Service("volume.stored", str, list[StoredBackup], _READ_TIMEOUT_S, VOLUME_ERRORS)
 """Returns the stored backups of a schedule, newest first."""
 RESTORE_STORED = Service("volume.restore_stored", RestoreStoredRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 RESTORE_DUMP = Service("volume.restore_dump", RestoreDumpRequest, LoadedDump, _COPY_TIMEOUT_S, VOLUME_ERRORS)
-"""Handled by `DumpRestores`."""
+"""Loads a database dump. Handled by `DumpRestores`."""
 EXPLAIN_NO_UNDO_COPY = Service("volume.keep_lack", str, str, _READ_TIMEOUT_S, VOLUME_ERRORS)
 """Returns why no undo copy of the volume can be made before a dump is loaded, or "" if one can."""
 UNDO_SYNC = Service("volume.undo_sync", UndoSyncRequest, NOTHING, _COPY_TIMEOUT_S, VOLUME_ERRORS)

@@ -35,7 +35,7 @@ class Findings(Struct, kw_only=True):
 
     Attributes:
         claims: commands that record in-use copies from before feature level 4.
-        present, absent: as in ReportCopies.
+        present, absent: the recorded copies that were found to exist, or to be missing; see `ReportCopies`.
         kept: all unused copies that this node retains, without their sizes.
         discarded: the deletion requests for copies that still exist.
     """

@@ -1,8 +1,8 @@
 """Measures the free space of the volumes that this node's containers write to.
 
-It uses statvfs, and never scans directories. For a directory with a project quota, XFS and ext4 report the quota and
-its remainder. A volume in the storage pool reports the pool's free space, or the remainder of its size limit if that is
-less.
+It uses statvfs, and never scans directories. For a directory with a project quota, XFS and ext4 report the quota as the
+size, and its unused part as free. A volume in the btrfs storage pool reports the pool's free space, or the unused part
+of its size limit if that is less.
 """
 
 from __future__ import annotations

@@ -64,7 +64,7 @@ async def iterate_in_thread(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, No
 
 
 def rechunk(pieces: Iterable[bytes], size: int) -> Iterator[bytes]:
-    """Re-split a stream into chunks of `size` bytes. Each hop costs about the same per chunk, whatever its size."""
+    """Re-split a stream into chunks of `size` bytes. Passing a chunk on costs about the same, whatever its size."""
     return iter(partial(open_chunks(pieces).read, size), b"")
 
 

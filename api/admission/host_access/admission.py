@@ -126,7 +126,9 @@ def _explain(findings: Iterable[Finding], permission: str) -> str:
 def authorise_spec(
     state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec | None, strategy: Strategy | None = None
 ) -> None:
-    """Authorize a new app or job, or a change to the stored spec `before`. `strategy` is the deployment's."""
+    """Authorize a new app or job, or a change to the stored spec `before`. `strategy` is the deployment's update
+    strategy.
+    """
     authorise_values(state, author, spec.namespace, spec, before)
     if before is not None:
         authorise_program(state, author, spec, before, strategy)
@@ -206,7 +208,7 @@ def _check_deployment_start(state: State, author: Author, command: commands.Exec
 def _refuse_gained_power(state: State, deployment: Deployment) -> None:
     """Raise Conflict if the app may have gained node access since the deployment was created.
 
-    Deployments do not record their authors, so this also rejects an admin's own.
+    Deployments do not record their authors, so this also rejects deployments that an admin created.
     """
     app = state.apps.get(deployment.app)
     if app is None or not has_node_privileges(state, app.spec):
@@ -249,7 +251,7 @@ def _update_pipeline(state: State, author: Author, command: commands.UpdatePipel
 def _set_pipeline_hook(state: State, author: Author, command: commands.SetPipelineHook) -> None:
     """Authorize a change to a pipeline's webhook.
 
-    Anyone with the webhook's secret can start previews of any commit, and make an app's pipeline build it.
+    Anyone with the webhook's secret can start previews of any commit, and make an app's pipeline build that commit.
     """
     known = state.pipelines.get(command.name)
     if known is not None and author.reach.holds(known.namespace):

@@ -57,7 +57,7 @@ def check_config_file_update(state: State, author: Author, command: commands.Upd
 
 
 def check_deletion(state: State, author: Author, command: commands.DeleteSecret | commands.DeleteConfigFile) -> None:
-    """Authorize deleting a secret or config file, checking the readers whose references do not block deletion."""
+    """Authorize deleting a secret or config file that cluster-wide settings or a stack's definition may still use."""
     row = (state.secrets if isinstance(command, commands.DeleteSecret) else state.config_files).get(command.name)
     if row is not None:
         _authorise_cluster_readers(state, author, row, "name")
@@ -86,13 +86,14 @@ def _authorise_value(state: State, author: Author, row: Versioned, field: str) -
 def _authorise_workloads(state: State, author: Author, row: Versioned, field: str) -> None:
     """Require permission to control each app and job that uses the secret or config file.
 
-    A mounted file or variable can be a script, or name a library to load. A route's password grants access.
+    Writing it amounts to controlling them: a mounted file or variable can be a script or name a library to load, and a
+    route's password grants access.
     """
     table, name = _name_table(row), short(row.name)
     key = find_or_make_key(map_namespaces(state, table), row.namespace, name)
 
     def is_mounted(spec: WorkloadSpec) -> bool:
-        # A row that is re-created can give a pinned version a different value.
+        # A deleted and re-created secret or file can give a pinned version a different value.
         mounts = (each for each in data_uses.list_data_mounts(spec, table) if each.version not in row.versions)
         return any(short(each.name) == name for each in mounts)
 

@@ -21,6 +21,8 @@ def authorise_guarded(state: State, author: Author, pipeline: Pipeline, what: st
 
 
 def authorise_image(state: State, author: Author, namespace: str, image: str) -> None:
-    """Raise PermissionDenied if the user lacks node access and something with it would run the stored `image`."""
+    """Raise PermissionDenied if a workload with node access would run the stored `image`, and the user lacks node
+    access.
+    """
     if not author.may_change_nodes and (reason := owners.explain_guarded_image(state, namespace, image)):
         raise PermissionDenied(f"{reason}, so this needs permission {author.lacked_permission}")

@@ -1,4 +1,4 @@
-"""Authorizes backup schedules that run dump commands in an app. They need permission to exec in that app."""
+"""Authorizes backup schedules that run dump commands in an app. The user needs permission to exec in that app."""
 
 from __future__ import annotations
 

@@ -92,7 +92,7 @@ _CONTAINER = {
     ),
     # Probes have no host: they go to the replica's own address.
     **_assign_rule(CONFINED, "startup_check readiness_check post_start pre_stop"),
-    # The node's reserve bounds the resources, and the node chooses the log driver.
+    # The node caps the resources, reserving some for itself, and chooses the log driver.
     **_assign_rule(UNRESTRICTED, "resources pids_limit shm_size memswap_limit cpuset logging image_architectures"),
 }
 _WORKLOAD = {

@@ -1,8 +1,8 @@
-"""Guards against commands that reach containers without a spec change, via mounted files or service checks.
+"""Guards against commands that get into containers without a spec change, via mounted files or health checks.
 
-A spec written by a namespace member is marked as confined, which keeps it off the process engine, where commands run
-unisolated as the daemon's user. These indirect changes do not mark it. In addition, a service may exist before its app,
-with a health check command that the app's author has never seen.
+The process engine runs commands without isolation, as the daemon's user. A spec that a namespace-limited user writes is
+marked as confined, which keeps it off that engine. Indirect changes do not set this mark, so they are checked here. In
+addition, a service may exist before its app, with a health check command that the app's author has never seen.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def authorise_indirect_change(state: State, author: Author, spec: WorkloadSpec, 
 def refuse_inherited_commands(state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec | None) -> None:
     """Raise Conflict if changing `before` to `spec` would run a service's health check command with node access.
 
-    Services do not record who wrote their checks, so this also rejects an admin's own.
+    Services do not record who wrote their checks, so this also rejects checks that an admin wrote.
     """
     if not isinstance(spec, AppSpec) or not (services := _find_services_with_commands(state, spec)):
         return

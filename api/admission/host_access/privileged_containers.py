@@ -39,7 +39,8 @@ class Author(Struct, frozen=True):
 
     Attributes:
         reach: the namespaces in which the user may perform the request's operation.
-        writes_record: whether the operation is a `RecordWrite`, whose value the server has composed.
+        writes_record: whether the operation stores a deploy's own record in a secret (`RecordWrite`), with a value that
+            the server has composed.
     """
 
     identity: Identity
@@ -122,9 +123,10 @@ def _list_approved_revisions(
 
 
 def _describe(state: State, spec: WorkloadSpec) -> dict[str, object]:
-    """Return a spec's program fields, normalised so that a stored spec equals the request that wrote it.
+    """Return the fields that decide what a spec runs, normalised so that a stored spec equals the request that wrote
+    it.
 
-    Stored specs use keys where requests use names.
+    Stored specs refer to other objects by their state keys, whereas requests use names.
     """
     written = as_written(state, spec)
     if isinstance(written, AppSpec):
@@ -165,7 +167,8 @@ def _node_access_error(author: Author, what: str, spec: WorkloadSpec, powers: It
 def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str, *, has_hooks: bool = False) -> None:
     """Raise PermissionDenied if a namespace-limited user writes a `spec` that the process engine would run.
 
-    If other nodes can run it, the scheduler keeps it off the process engine (`App.confined`).
+    The process engine runs commands without isolation. If other nodes can run the spec, it is allowed, and the
+    scheduler keeps it off the process engine (`App.confined`).
     """
     if author.reach.everywhere:
         return

@@ -1,6 +1,6 @@
 """Checks a tenant's storage quota for per-replica volumes before those volumes exist.
 
-The leader creates them when it places the replicas, and a quota must not block that step.
+The leader creates the volumes when it schedules the replicas, and a quota must not block that step.
 """
 
 from __future__ import annotations

@@ -58,8 +58,8 @@ MOUNT_OPTIONS: Mapping[str, frozenset[str]] = {"nfs": _NFS, "nfs4": _NFS, "cifs"
 _OWN_LABELS = frozenset(("hivemind.stack", "hivemind.release", "hivemind.hook", "hivemind.project"))
 """The labels with Hivemind's prefix that stacks and charts set on behalf of their users."""
 _MAX_ULIMITS = {"rtprio": 0, "nice": 20}
-"""Higher values let processes starve the daemon of CPU. A `nice` limit of 20 corresponds to the default niceness
-of 0.
+"""The highest ulimits that any user may set. Higher values let processes starve the daemon of CPU. A `nice` limit of 20
+corresponds to the default niceness of 0.
 """
 _NODE_PORTS = {(22, "tcp"): "SSH", (4484, "tcp"): "the registry", (4789, "udp"): "VXLAN", (51842, "udp"): "WireGuard"}
 

@@ -1,7 +1,7 @@
 """The state of an OpenID Connect login in progress.
 
-No node stores it. The client that started the login holds it in encrypted form, and returns it with the authorization
-code.
+No node stores this state. The client that started the login holds it in encrypted form, and returns it with the
+authorization code.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Validates ID tokens (OpenID Connect Core 1.0, section 3.1.3.7), and reads their claims. Pure."""
+"""Validates ID tokens (OpenID Connect Core 1.0, section 3.1.3.7), and reads their claims. Does no I/O."""
 
 from __future__ import annotations
 

@@ -60,7 +60,7 @@ def may_wait_for(spec: AppSpec | JobSpec, database: str) -> bool:
 
 
 def wait_for_databases(wanted: DesiredObjects, settings: StackSettings, absent: Collection[str]) -> DesiredObjects:
-    """Make the other services that use a database's password start after the database, as its clients do."""
+    """Make each service that uses a database's password start after that database, even if it lacks the URL."""
 
     def convert(spec: Any) -> Any:
         if spec.name in settings.databases:

@@ -160,7 +160,7 @@ class ServiceSpecs:
             self.notes.append(Note(name, f"the setting of {name_path(path)} is unused: the service has no such field"))
 
     def list_orphans(self) -> Iterator[Unapplied]:
-        """Yield the extending services and volume settings whose service no longer exists.
+        """Yield the settings that refer to a service that no longer exists: its extensions and its volume mounts.
 
         Yields nothing before the first deploy, when the services have yet to be created.
         """
@@ -308,7 +308,8 @@ class ServiceSpecs:
     def _find_clients(self, added: AddedDatabase) -> set[str]:
         """Return the services that are clients of a database.
 
-        These are its own services, the services that extend them, and the migrations that they wait for.
+        These are the services listed for the database (by default, all that are not database servers), the services
+        that extend them, and the migrations that they wait for.
         """
         others, found = self.specs.keys() - self._settings.databases.keys(), set[str]()
         if added.services is None:

@@ -47,7 +47,8 @@ class Rendered(Struct, frozen=True, kw_only=True):
             too.
         base: the source's objects with the current stack variables, but without the per-service settings.
         derived: the secrets and config files whose content depends on a variable.
-        deferred: for each such stack variable, why it takes full effect only with the next deploy of the files.
+        deferred: the stack variables that take full effect only with the next deploy of the files, each with the
+            reason.
         unused: the warnings in `objects` about settings for services that no longer exist.
     """
 

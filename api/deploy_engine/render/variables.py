@@ -29,7 +29,7 @@ class Readings(Struct, frozen=True, kw_only=True):
     """A stack's stored files, parsed once with the variables of their deploy and once with the current variables.
 
     Attributes:
-        deferred: for each such variable, why it takes full effect only with the next deploy of the files.
+        deferred: the variables that take full effect only with the next deploy of the files, each with the reason.
         in_builds: the secret variables that are build arguments, so that a new value needs a new image.
         interpreted: the secret variables whose values were filled in while the files were loaded.
         services: the services that the files define with both sets of variables, even if a parse rejected them.

@@ -1,4 +1,4 @@
-"""DNS aliases of the services in a compose project. Pure."""
+"""DNS aliases of the services in a compose project. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Translates `devices`, `gpus` and the device reservations of a compose service. Pure.
+"""Translates `devices`, `gpus` and the device reservations of a compose service. Does no I/O.
 
 Source: the compose specification, "Deploy", `devices`.
 """

@@ -245,7 +245,8 @@ class ComposeProject(Struct, frozen=True, kw_only=True):
     Attributes:
         inactive: the services whose profiles are not enabled. A deploy leaves them unchanged.
         inactive_mounts: the container paths of each inactive service's writable mounts.
-        unselected: for each inactive service that `--only` excludes, the keys that other services' routes depend on.
+        unselected: for each inactive service that `--only` excludes, the compose keys (such as ports and Traefik
+            labels) that other services' routes depend on.
     """
 
     services: dict[str, dict[str, Any]]

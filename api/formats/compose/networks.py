@@ -1,4 +1,4 @@
-"""Maps the networks of a compose project, and their members, to cluster networks. Pure."""
+"""Maps the networks of a compose project, and their members, to cluster networks. Does no I/O."""
 
 from __future__ import annotations
 

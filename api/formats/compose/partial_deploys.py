@@ -1,4 +1,4 @@
-"""Summarises the compose services that a partial deploy (`--only`) leaves out. Pure.
+"""Summarises the compose services that a partial deploy (`--only`) leaves out. Does no I/O.
 
 The deploy still needs to know their mounts and their Traefik settings.
 """
@@ -19,9 +19,9 @@ def list_written_paths(service: Mapping[str, Any]) -> list[str]:
 
 
 def summarise_services(services: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
-    """Return the value of `ComposeProject.unselected` for `services`.
+    """Return each service's image, ports and routing settings, as the value of `ComposeProject.unselected`.
 
-    It contains no environment variables other than Traefik's.
+    The result contains no environment variables other than Traefik's.
     """
     outlines = {}
     for name, service in services.items():

@@ -39,7 +39,8 @@ def translate_project(
 ) -> DesiredObjects:
     """Return the objects that `project` describes.
 
-    Unsupported settings are reported in the result's `notes`. `proxy` and `has_route_rules` are as in `add_routes`.
+    Unsupported settings are reported in the result's `notes`. `proxy` names an app outside the stack that runs Traefik,
+    if any. `has_route_rules` says whether the cluster's feature level supports route rules.
     """
     notes = list(check_drivers(project))
     apps: dict[str, AppSpec] = {}

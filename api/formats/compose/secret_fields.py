@@ -121,7 +121,7 @@ def fill_secret_fields(
 
 
 def map_shown_values(wanted: DesiredObjects, secret_values: Mapping[str, str]) -> dict[str, str]:
-    """Return the entries of `secret_values` that appear as plaintext in a field of the translated objects."""
+    """Return the entries of `secret_values` that are exposed as plaintext in the translated specs."""
     messages = {note.message for note in wanted.notes}
     return {name: value for name, value in secret_values.items() if describe_exposure(name) in messages}
 

@@ -1,10 +1,10 @@
 """Detects how to deploy a folder, and generates the files that it lacks. Git and folder deploys share this code.
 
 formats.py        detects whether a folder is a compose project, a chart, manifests, or an application to build
-method_choice.py  the build method of a pipeline run; stored_method.py: the method of its stack's last deploy
+method_choice.py  the build method of a git deploy; stored_method.py: the method of its stack's last deploy
 candidates.py     detects an application that the chosen format leaves out, or runs in development mode
 generation.py     generates the compose file of an application
-inspection.py     what a deploy of a checkout would do, for the New stack page
+inspection.py     what a deploy of a checkout would do, for the web UI's New stack page
 description.py    the input and result types of that inspection
 folder.py         reads the application's files
 recipe.py         the result of a detector, and the parts that all Dockerfiles share

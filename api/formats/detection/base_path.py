@@ -19,7 +19,10 @@ _ENDS_WITH_VITE = re.compile(r"\bvite build\Z")
 
 
 class BasePath(Struct, frozen=True, kw_only=True):
-    """An override that builds a site for /: a variable `assignment` before the build script, or `flags` after it."""
+    """An override that builds a site for the base path /.
+
+    It is either a variable `assignment` before the build script, or `flags` after the script.
+    """
 
     assignment: str = ""
     flags: str = ""

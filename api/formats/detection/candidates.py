@@ -76,7 +76,7 @@ def find_application(folder: Folder) -> str:
 
 
 def describe_unused(application: str, chosen: str, remedy: str) -> list[str]:
-    """Return a warning that deploying `chosen` omits `application`, suggesting `remedy`; [] if there is none."""
+    """Return a warning that deploying `chosen` omits `application`, suggesting `remedy`, or [] if it is empty."""
     problem = f"this deploys {chosen}, and nothing builds the application in the same folder ({application})"
     return [f"{problem}; {remedy} deploys it instead"] if application else []
 

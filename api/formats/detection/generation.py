@@ -312,7 +312,7 @@ def _warn_about_other_projects(folder: Folder, root: str) -> list[str]:
 
 
 def describe_env_file(values: Mapping[str, str], names: Collection[str], stack: str = "") -> list[str]:
-    """Return a warning that lists the `names` a deploy takes from ``.env``, a file often meant for local use."""
+    """Return a warning that lists the variables taken from ``.env``, since that file is often for local use."""
     listed = join_names(sorted(names), _MAX_NAMED_VARIABLES)
     modes = join_names([name for name in sorted(names) if _DEVELOPMENT_MODE.fullmatch(f"{name}={values[name]}")])
     risk = f", and by {modes} it runs in development mode, which can show visitors its settings" if modes else ""

@@ -1,4 +1,4 @@
-"""Chooses how a pipeline run deploys a git stack: as compose, Helm, Kubernetes or a Dockerfile build.
+"""Chooses how a stack is deployed from git: as compose, Helm, Kubernetes or a Dockerfile build.
 
 A push keeps the stack's stored method. Only an explicit decision by a user changes it.
 """
@@ -51,8 +51,8 @@ def choose_method(
     Args:
         stored: the methods that the stack was deployed with; for a preview, those of the stack that it previews.
         names_compose_file: whether the stack has the variable COMPOSE_FILE.
-        has_build_method: whether the build settings specify a method. Like `--type`, that selects the application
-            build.
+        has_build_method: whether the build settings specify a method. If so, the folder is built as a Dockerfile
+            application, as if `--type` had been given.
     """
     config = pipeline.spec.stack_config
     assert config is not None
@@ -93,7 +93,10 @@ def choose_method(
 
 
 def _names_new_files(pipeline: Pipeline, method: Format) -> bool:
-    """Return whether a user has specified the files since the last deploy. Like `--type`, that selects the method."""
+    """Return whether a user has configured the files to deploy since the last deploy.
+
+    Doing so selects the deploy method, just as `--type` does.
+    """
     assert pipeline.spec.stack_config is not None
     is_edited = pipeline.deployed is None or pipeline.deployed.at_s < pipeline.updated_at_s
     return bool(pipeline.spec.stack_config.files) and (is_edited or method == "dockerfile")

@@ -55,8 +55,10 @@ class _Server(Struct, frozen=True, kw_only=True):
     """The command that starts a Python project's server, and its prerequisites.
 
     Attributes:
-        needs: the requirements for the command, by library. Those that the project does not list are added.
-        before: Django's `collectstatic`, which precedes each start of the web process, unless that calls it.
+        needs: the pip requirements that the command needs, keyed by library. The build adds any that the project does
+            not list.
+        before: Django's `collectstatic` command. It runs before each start of the web process, unless the start command
+            already includes it.
     """
 
     framework: str = ""

@@ -67,7 +67,7 @@ def is_collection_of_pages(folder: Folder) -> bool:
             return False
         names, is_complete = list_site_files(folder, ".")
     except (DetectionError, OSError):
-        # Commands ask this about any working directory. One that cannot be read is no evidence of a site.
+        # CLI commands run this check on any working directory. An unreadable directory does not count as a site.
         return False
     return is_complete and all(map(_SITE_FILE.search, names))
 

@@ -295,7 +295,7 @@ class ReleaseChange:
         return done
 
     def _find_run_timeout_s(self) -> float:
-        """Return the pipeline's timeout if a pipeline run makes this change, or else 0.
+        """Return the pipeline's timeout if a git deploy (pipeline run) makes this change, or else 0.
 
         A pipeline has no flag for extending the hook timeout.
         """
@@ -374,9 +374,9 @@ class ReleaseChange:
             log.info("helm_failure_not_stored", release=self.name, namespace=self.namespace, reason=error.message)
 
     async def _run_step(self, progress: ReleaseProgress, work: Callable[[Call], Awaitable[None]]) -> None:
-        """Run one step, `work`, which also stores `progress`. After the first step, retry while commits are impossible.
+        """Run one step, `work`, which also stores `progress`.
 
-        Raises ApiError.
+        Steps after the first are retried while the cluster cannot commit. Raises ApiError.
         """
         goes_on = self.begun.is_set()
         while True:

@@ -39,7 +39,10 @@ def translate_step(
 def add_derived_secrets(
     wanted: DesiredObjects, whole: DesiredObjects, revision: Revision, release: str
 ) -> DesiredObjects:
-    """Return `wanted` with the secrets that a deploy of `whole` creates for the decrypted values of `revision`."""
+    """Return `wanted` plus the secrets that a deploy generates to hold the revision's decrypted values.
+
+    `whole` holds all objects of that deploy.
+    """
     secrets = conceal(whole, list(name_variables(revision.decrypted, release).items())).secrets
     derived = {name: each for name, each in secrets.items() if name not in whole.secrets}
     return replace(wanted, secrets={**wanted.secrets, **derived})

@@ -1,4 +1,4 @@
-"""Helm hooks: chart objects that are created at release events, and whose jobs must succeed first. Pure.
+"""Helm hooks: chart objects that are created before or after an install, upgrade, rollback or delete. Pure.
 
 https://helm.sh/docs/topics/charts_hooks/
 """

@@ -30,7 +30,8 @@ _NON_CONTROLLER_ANNOTATION = re.compile(
 )
 """Annotations that are ignored silently.
 
-They hold a controller's status, or belong to tools that do not handle requests or whose work the nodes do themselves.
+They hold a controller's status, or belong to tools that handle no requests, or to tools such as cert-manager that
+Hivemind replaces.
 """
 _ACCESS_CONTROL_KEYWORDS = re.compile(
     r"auth(?!ors?\b)|allow-?list|allowed|white-?list|deny|black-?list|block|cidr|source-range|plugins|middleware"
@@ -100,7 +101,7 @@ _HARMLESS_VALUES: Mapping[str, str] = {
     **dict.fromkeys(("canary", "enable-modsecurity", "enable-owasp-core-rules", "use-private-ip"), "false"),
     **dict.fromkeys(("force-ssl-redirect", "redirect-to-https"), "false"),
 }
-"""For further annotations, a regex of the values that restrict no access."""
+"""Regexes for the harmless values of annotations that would restrict access with any other value."""
 _HARMLESS_DIRECTIVES = re.compile(
     r"(add_header|more_set_headers|more_clear_headers|expires|etag|charset|gzip\w*|brotli\w*|server_tokens|access_log"
     r"|client_(max_)?body_\w+|client_header_\w+|large_client_header_buffers|keepalive_\w+|send_timeout|if|set"

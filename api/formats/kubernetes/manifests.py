@@ -400,7 +400,7 @@ class _ManifestTranslator:
                 self._add_service(app, apps[app], name, service, _format_place(document))
 
     def _add_service(self, app: str, fields: dict[str, Any], name: str, service: ServiceSettings, place: str) -> None:
-        """Add a Service's ports and its virtual service entry to an app's `fields`."""
+        """Add a Service's name and ports to the spec `fields` of an app that it selects."""
         known = _PortIndex(fields["ports"])
         self._allowance.spend(values=len(known.ports) // 10 + 9 * len(service.ports or ()))
         self._allowance.spend(size=len(name) * len(service.ports or ()))

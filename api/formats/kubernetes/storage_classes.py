@@ -48,7 +48,8 @@ class StorageClasses:
                 self._default = name
 
     def find_request(self, name: str | None, place: str) -> PolicyRequest | None:
-        """Return the volume policy that class `name` requests for the claim at `place`; None for a foreign class.
+        """Return the volume policy that class `name` requests for the claim at `place`; None for another provisioner's
+        class.
 
         A `name` of None means the default class, and "" means no class.
         """

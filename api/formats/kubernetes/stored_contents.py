@@ -18,9 +18,9 @@ def translate_with_stored(
 ) -> DesiredObjects:
     """Call `translate` with the namespace's stored ConfigMaps and Secrets, and return its result. Blocks.
 
-    If a container with privileged access to its node depends on a key written by a user without such access, the
-    request is limited to that author's permissions. The check on mounted data is not enough, because `envFrom` copies
-    values and also picks up new keys.
+    If a container with privileged access to its node reads a ConfigMap or Secret key written by a less privileged user,
+    the request is limited to that user's permissions. The existing check of mounted files is not enough, because
+    `envFrom` copies values and also picks up new keys.
     """
     state = call.state
     wanted = translate(list_existing_contents(state, namespace))

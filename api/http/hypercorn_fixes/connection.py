@@ -29,7 +29,10 @@ RECEIVE_BYTES = 64 * 1024
 SEND_BYTES = 64 * 1024
 LINGER_S = 1.0
 BULK_BYTES = 1 << 20
-"""A connection gets a longer send queue after sending this many bytes. The many others use little kernel memory."""
+"""A connection gets a longer kernel send queue after sending this many bytes.
+
+Most connections send less, and so use little kernel memory.
+"""
 
 _TLS_HANDSHAKE = b"\x16"
 """The first byte of a TLS connection (RFC 8446, section 5.1). No HTTP request begins with it."""
@@ -59,7 +62,7 @@ class ConnectionLimits(Struct, frozen=True, kw_only=True):
             byte.
         drain_timeout_s: how long discarding the rest of an unread body may take.
         send_timeout_s: how long a client may take to accept 64 KiB of a response.
-        body_limit_bytes: see Http11.
+        body_limit_bytes: a function that returns the maximum body size for a method and path, or None for no limit.
     """
 
     idle_timeout_s: float
@@ -152,7 +155,7 @@ class Connection:
         return self._idle and not self._in_head
 
     def finish(self) -> None:
-        """Close gracefully for a shutdown: now if idle, or else after the current response (`context.terminated`)."""
+        """Close gracefully for a shutdown: now if the connection is idle, or else after the current response."""
         if self._idle:
             self._opening.cancel()
             self._set_deadline(0)

@@ -1,4 +1,4 @@
-"""Field-by-field comparison of a compose container with the stack service that replaces it. Pure.
+"""Field-by-field comparison of a compose container with the stack service that replaces it.
 
 This is part of adoption, in which a stack takes over a running docker compose project. `FIELDS` classifies every field
 of `docker inspect` as preserved, harmless, or a possible difference. An unlisted field, such as one from a newer
@@ -46,7 +46,7 @@ class ContainerPair(Struct, frozen=True):
 
 
 class Preserved(Struct, frozen=True):
-    """A field whose value the stack keeps, or else the adoption is refused. `how` says what ensures that."""
+    """A container field that adoption must preserve, or else it is refused. `how` says what ensures that."""
 
     how: str
 

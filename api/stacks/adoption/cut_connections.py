@@ -1,4 +1,4 @@
-"""Finds the network connections that break when a stack adopts a running docker compose project. Pure.
+"""Finds the network connections that break when a stack adopts a running docker compose project.
 
 A stack's containers join the cluster's networks instead of Docker's. They can therefore resolve a neighbour (a
 container outside the project) by name only after the neighbour has been adopted too, so this module also suggests an
@@ -62,7 +62,8 @@ def warn_about_stopped_neighbours(survey: ProjectSurvey, adopted: Collection[str
 
 
 def order_connected_projects(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> list[str]:
-    """Return the order in which to adopt the project `own` and all projects that share networks with it.
+    """Return the order in which to adopt the project whose containers are `own`, and all projects that share networks
+    with it.
 
     Returns [] if no other project is connected.
 
@@ -179,7 +180,7 @@ def _check_undeclared_networks(
     successors: Mapping[str, Successor],
     stacks_by_network: Mapping[str, Collection[str]],
 ) -> Iterator[Note]:
-    """Yield a refusal for each network with peers that a container is in but the compose file omits.
+    """Yield a refusal for each shared Docker network that a container has joined but the compose file omits.
 
     This happens after `docker network connect`.
     """

@@ -1,8 +1,9 @@
-"""Plans which data of a docker compose project is copied to which volume of the adopting stack. Pure.
+"""Plans which data of a docker compose project is copied to which volume of the adopting stack.
 
-A volume receives the data that the service's existing container has mounted at the same path. If no container has a
-mount there, the volume receives the Docker volume that docker compose would use for it, or the project folder with the
-same source path. Every writable mount must be copied or used in place; otherwise the adoption is refused.
+Adoption means that a Hivemind stack takes over a running compose project. A volume receives the data that the service's
+existing container has mounted at the same path. If no container has a mount there, the volume receives the Docker
+volume that docker compose would use for it, or the project folder with the same source path. Every writable mount must
+be copied or used in place; otherwise the adoption is refused.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ class CopyPlanContext(Struct, frozen=True, kw_only=True):
 
     Attributes:
         existing: the volumes that already exist in the namespace, by unqualified name.
-        uses: the mounts of other containers.
+        uses: the host paths that other containers and stacks mount.
         folders: as in `AdoptionRequest`; None if the client is too old to send that field.
         services: the lower-case names of all services in the file, including a Traefik service that Hivemind's routes
             replace.
@@ -108,7 +109,7 @@ def _check_moved_sources(survey: ProjectSurvey) -> Iterator[Note]:
 
 
 def _list_slots(survey: ProjectSurvey) -> list[tuple[int, ProjectContainer]]:
-    """Return the project's containers, each with the slot of the replica that replaces it."""
+    """Return the project's containers, each with the slot (replica number) of the replica that replaces it."""
     ordered = sorted(survey.containers, key=lambda each: (each.service, not each.is_running, each.number))
     return [pair for _, group in groupby(ordered, key=lambda each: each.service) for pair in enumerate(group, 1)]
 

@@ -1,4 +1,4 @@
-"""Pins a stack that adopts a running docker compose project to the images already in use. Pure.
+"""Pins a stack that adopts a running docker compose project to the images already in use.
 
 Adoption must not upgrade anything: a tag may have moved since the containers were created, and a newer image could
 migrate the data.

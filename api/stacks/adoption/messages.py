@@ -16,7 +16,7 @@ class AdoptionRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         directory: the client's project directory. It distinguishes projects with the same name.
         files, env_files: the compose files and the env files that the client has read.
         built_images: the images that the client builds for this deploy, which replace the running ones.
-        folders: the project's folders, keyed by the name of the volume that represents each.
+        folders: maps a volume's name to the project folder that the volume stands for.
     """
 
     allow_disconnect: bool = False

@@ -1,4 +1,4 @@
-"""Finds the data that a docker compose project shares with other containers, before a stack adopts it. Pure.
+"""Finds the data that a docker compose project shares with other containers, before a stack adopts it.
 
 Copying shared data would split it: the other containers would keep reading or writing the old files. A shared folder is
 therefore used in place, as a hostpath volume that later deploys keep. A shared Docker volume makes the adoption fail,
@@ -19,7 +19,7 @@ from runtime.engine.base import Mount
 class PathUse(Struct, frozen=True):
     """A mount of a resolved host path by a container or a stack.
 
-    `is_own` is true if the adopted project itself mounts the path, from outside its directory.
+    `is_own` is true if the adopted project itself mounts the path, and the path is outside the project's directory.
     """
 
     user: str
@@ -29,7 +29,8 @@ class PathUse(Struct, frozen=True):
 
 
 def list_uses(survey: ProjectSurvey, host_paths: Mapping[str, str]) -> list[PathUse]:
-    """List the mounts that may overlap the project's data. Stopped containers count, as a timer may start them.
+    """List the mounts that may overlap the project's data. Stopped containers count, as a scheduled task may start
+    them.
 
     `host_paths` maps each path that another stack mounts to that stack, which covers stacks that have no containers.
     """

@@ -35,7 +35,8 @@ def adapt(
     `wanted` holds the objects that `layout` describes. Data placement is decided only if the stack `is_new`, with no
     apps and no volumes. Raises ApiError or BrokenTemplate.
     """
-    # A node with an earlier version would drop the choices from the record, and undo them in its next update.
+    # A node with an older Hivemind version would drop the user's choices from the record, and undo them in its next
+    # update.
     can_record = state.feature_level >= ADAPTED_TEMPLATES
     if (body.ports or body.durable_responses) and not can_record:
         raise translate_refusal(refuse_level(state.feature_level, ADAPTED_TEMPLATES))
@@ -63,8 +64,8 @@ def adapt(
     if protect:
         add_volume_default(layout, wanted, "copies", "2")
     elif protect is False and record.pooled and not has_replicas(state, stack):
-        # Without an explicit count, the cluster would add replicas later. With one, a deploy would delete existing
-        # replicas.
+        # Without an explicit replica count, the cluster would add replicas later. With an explicit count of 1, a deploy
+        # would delete any existing replicas.
         add_volume_default(layout, wanted, "copies", "1")
     # Do this even on a single node, so that a later replica is synchronous without a restart, and backups keep their
     # format.

@@ -21,7 +21,10 @@ from consensus.store.state import State
 
 
 class BackupPlan(Struct):
-    """The planned backups. `operations` holds the requests that create missing schedules, keyed by title."""
+    """The planned backups of a template's volumes.
+
+    `operations` holds the API requests that create the missing schedules, each keyed by a description of the request.
+    """
 
     operations: dict[str, Operation] = {}
     sentences: list[str] = []
@@ -37,7 +40,7 @@ def plan_backups(
 ) -> BackupPlan:
     """Plan a backup schedule for each volume that has none, leaving existing schedules unchanged.
 
-    Retention deletes only a schedule's own backups.
+    A schedule's retention policy deletes only the backups that the schedule made.
     """
     plan, has_schedules = BackupPlan(), False
     for name, volume in volumes.items():

@@ -29,7 +29,9 @@ from consensus.model.expansion import spend
 _DOMAIN = re.compile(r"SERVICE_(?P<kind>URL|FQDN)_(?P<name>[\w-]+?)(?:_(?P<port>[0-9]+))?")
 _USE = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?::?([-?+])([^}$]*\}?))?|\$([A-Za-z_]\w*)", re.ASCII)
 _SYMBOLS = LETTERS + "!#%*+-=?^_~"
-"""Coolify's alphabet has more symbols, such as quotes, which break the commands that templates put passwords in."""
+"""The characters of generated passwords. Coolify also uses symbols such as quotes, which break templates' shell
+commands.
+"""
 _SECRETS: Mapping[str, Callable[[], str]] = {
     **{f"BASE64_{size}": partial(make_text, size) for size in (32, 64, 128)},
     **{f"REALBASE64_{size}": partial(make_base64, size) for size in (32, 64, 128)},
@@ -137,7 +139,8 @@ def _add_routes(
     usual_port: str,
 ) -> dict[str, str]:
     """Add a route for each domain variable that a service declares. Return the domains with their paths, by name."""
-    # The main app uses the header's port. Other services may declare its variable only to learn its address.
+    # The main app uses the port in the template's header. Other services may declare its domain variable only to learn
+    # its address.
     declared.sort(key=lambda each: (not each[1]["port"], each[1]["port"] != usual_port))
     fitting = (domain for _, domain, _ in declared if domain["port"] in (usual_port, None) or not usual_port)
     main = next(map(_name_domain, (*fitting, *(each[1] for each in declared))), "")
@@ -207,7 +210,7 @@ def _add_endpoints(
 def _take_declarations(layout: Layout) -> Iterator[tuple[str, re.Match[str], str]]:
     """Yield (service, variable match, path) for each domain variable that a service declares.
 
-    The service's environment is also changed so that the variable receives the address.
+    The service's environment is also changed, so that the variable is later set to the domain's address.
     """
     for name, service in layout.services.items():
         pairs = dict(list_pairs(service.get("environment"), f"services.{name}.environment"))

@@ -199,7 +199,10 @@ def _offer_compose_variables(layout: Layout, values: Values) -> None:
 
 
 def _move_path(text: str) -> str:
-    """Rewrite ``../files`` to ``./files``. Dokploy keeps files outside the project, which an exported stack cannot."""
+    """Rewrite ``../files`` to ``./files``.
+
+    Dokploy keeps files outside the project directory, but an exported stack must contain all of its files.
+    """
     return text[1:] if text.startswith("../files") else text
 
 
@@ -225,7 +228,8 @@ class _Substitutor:
             def name() -> str:
                 return owner if (number := next(numbers)) == 1 else f"{owner}_{number}"
 
-            # Dokploy prefers the helper. But a template that declares `password` intends the same value everywhere.
+            # Dokploy prefers its generator helper to a declared variable of the same name. But a template that declares
+            # `password` intends the same value everywhere.
             is_variable = found[1] in self._declared and not (depth and found[1] == owner)
             value = self._resolve(found[1], depth) if is_variable else self._generate(found[1], name, depth)
             return self._allowance.spend_text(found[0] if value is None else value)

@@ -26,7 +26,7 @@ PATTERNS = (
     *(f"{place}/*{suffix}" for place in ("", "/templates/compose") for suffix in _SUFFIXES),
     *(f"{place}/{name}" for place in ("", "/*", "/blueprints/*") for name in _BLUEPRINT),
 )
-"""Git patterns for all files that `read_templates` may read."""
+"""Git sparse-checkout patterns for all files that `read_templates` may read."""
 
 
 def read_templates(path: Path, name: str = "") -> dict[str, str]:

@@ -152,7 +152,8 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     project = await trio.to_thread.run_sync(
         _read, state, stack, files, list_existing_objects(state, stack), settings.file_variables, secret_values
     )
-    # Report only problems that are in both the template and the merged project, not those that the user fixed or added.
+    # Report only problems that are in both the template and the merged project, not problems that the user has fixed or
+    # introduced.
     problems = await trio.to_thread.run_sync(list_problems, upstream, values, layout.hints)
     left = set(await trio.to_thread.run_sync(list_problems, project.wanted, values, layout.hints))
     notes += [*layout.warnings, *(each for each in problems if each in left)]
@@ -310,7 +311,7 @@ def _name_stack(template: Template) -> str:
 
 
 def _find_domain(state: State, stack: str, record: Record) -> str:
-    """Return the stack's domain, or "" for a clone that has its source's record but not its routes."""
+    """Return the stack's domain, or "" for a cloned stack that does not serve the domain in its copied record."""
     served = (domain for key in list_keys(state, "apps", stack) for domain in state.apps[key].spec.domains)
     return record.domain if stack not in state.clones or any(is_within(each, record.domain) for each in served) else ""
 

@@ -45,9 +45,10 @@ class TemplateMetadata(Struct, frozen=True, kw_only=True):
 
 
 class GuessedPort(Struct, frozen=True):
-    """A route that specifies no port, at index `position` among a service's routes.
+    """A route whose template specifies no port, so that the port must be guessed.
 
-    `has_evidence` says whether the template suggests a port.
+    `position` is the route's index among the service's routes. `has_evidence` says whether the template suggests a
+    port.
     """
 
     service: str
@@ -123,7 +124,7 @@ class Layout:
         likely_port: str = "",
         has_evidence: bool = False,
     ) -> None:
-        """Route a domain and path to a service, unless an earlier route already has them.
+        """Route a domain and path to a service, unless that domain and path already have a route.
 
         Without `port`, the route uses `likely_port` until the image's port is known; see `GuessedPort`.
         """
@@ -148,7 +149,7 @@ class Layout:
         }
 
     def finish(self) -> None:
-        """Adapt the settings that assume a single machine, as both Coolify and Dokploy do."""
+        """Rewrite the compose settings that assume a single machine, as Coolify and Dokploy templates do."""
         for name, service in self.services.items():
             if service.pop("build", None) and not service.get("image"):
                 raise BrokenTemplate(f"services.{name}.build: the catalogue builds no images, so expected `image`")

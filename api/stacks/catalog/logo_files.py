@@ -16,10 +16,10 @@ MAX_BYTES = 512 << 10
 MAX_EMBEDDED_BYTES = 1 << 20
 """Limit on the total size of one source's logos in the replicated state."""
 _MAX_REQUEST_BYTES = 7 << 19
-"""Leaves room below the API's limit of 4 MiB."""
+"""Maximum size of a request with embedded logos. It stays below the API's limit of 4 MiB."""
 _SUFFIXES = ("svg", "png", "jpg", "jpeg", "webp", "gif", "ico")
 PATTERNS = tuple(f"{place}/*.{suffix}" for place in ("", "/*", "/blueprints/*", "/public/svgs") for suffix in _SUFFIXES)
-"""Git patterns for the files that `find_logos` may find."""
+"""Git sparse-checkout patterns for the files that `find_logos` may find."""
 _PATH = re.compile(rf"(\w[\w-]{{0,99}}/)?\w[\w .+@()-]{{0,199}}\.({'|'.join(_SUFFIXES)})", re.ASCII)
 _IN_META = re.compile(r'"logo"\s*:\s*"([^"]*)"')
 _IN_HEADER = re.compile(r"^#[ \t]*logo:(.*)", re.MULTILINE)

@@ -29,7 +29,9 @@ log = structlog.get_logger()
 
 _MAX_TOTAL_BYTES = 64 << 20
 _WAIT_S = 30.0
-"""How long a request waits for logos to load. Pending images occupy all of a browser's connections to the node."""
+"""How long a request waits for logos to load. Limited because waiting image requests use up a browser's connections to
+the node.
+"""
 _RETRY_S = 300.0
 
 

@@ -18,7 +18,7 @@ from consensus.model.expansion import Allowance, TooLarge
 
 _COMPOSE, _VARIABLES = "compose.yaml", ".env"
 _EXCLUDES = {"redirect": "timeout"}
-"""A route that redirects cannot have a timeout, so these count as one key."""
+"""YAML keys that the merge treats as the same key, because a route that redirects cannot also have a timeout."""
 
 
 class _Change(Struct, frozen=True):

@@ -199,7 +199,9 @@ class TemplateLogin(Struct, frozen=True):
 
 
 class InstallationAnswer(Struct, frozen=True, kw_only=True):
-    """The plan or the result of a template installation. The fields from `objects` on are as for a stack deploy.
+    """The plan or the result of a template installation.
+
+    `objects`, `warnings`, `deferred`, `checkpoint` and `deploy` mean the same as in the response to a stack deploy.
 
     Attributes:
         name: the stack's name.
@@ -285,7 +287,10 @@ class TemplateUpgradeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 
 class TemplateUpgradeAnswer(Struct, frozen=True, kw_only=True):
-    """The plan or the result of an upgrade. The fields from `objects` on are as for a stack deploy."""
+    """The plan or the result of upgrading a template's stack to newer images.
+
+    `objects`, `warnings`, `deferred`, `checkpoint` and `deploy` mean the same as in the response to a stack deploy.
+    """
 
     name: str
     message: str

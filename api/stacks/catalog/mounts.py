@@ -37,7 +37,7 @@ class Storage(Struct, frozen=True, kw_only=True):
         inside: the path of the data directory within that volume.
         root: the path where a data volume should be mounted; "" if a volume or a host path already holds the data.
         stray: the mount that was evidently meant for the server's data, but has the wrong mount path.
-        anonymous: the other directories that get anonymous volumes.
+        anonymous: the service's other directories, for which Docker would create anonymous volumes.
     """
 
     server: Server | None = None

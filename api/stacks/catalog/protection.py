@@ -67,7 +67,7 @@ def has_replicas(state: State, stack: str) -> bool:
 def add_volume_default(layout: Layout, wanted: DesiredObjects, field: str, value: str) -> None:
     """Add a default setting for all volumes to `layout`, if the project has any local volume.
 
-    `wanted` holds the objects that `layout` translates to. Raises BrokenTemplate.
+    `wanted` holds the apps and volumes that `layout` describes. Raises BrokenTemplate.
     """
     if any(volume.type == "local" for volume in wanted.volumes.values()):
         layout.get_extension().setdefault(field, value)

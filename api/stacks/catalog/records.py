@@ -25,7 +25,7 @@ from consensus.model.versions import MAX_BYTES
 
 _MARK = re.compile(r"^# From the template \S+, version (\w+)\.", re.MULTILINE)
 _ROUTE = re.compile(r"^ +- domain: (\S+)$", re.MULTILINE)
-"""Matches a route in the format that `Layout.write` produces, and captures its domain."""
+"""Matches a route in a generated compose file, as `Layout.write` formats it, and captures its domain."""
 
 
 class Version(Struct, frozen=True):
@@ -80,7 +80,8 @@ class Record(Struct, frozen=True, kw_only=True):
     def follow_rollback(self, files: ComposeFiles | None) -> Record:
         """Return a copy of the record with the domain and values that belong to the stack's current `files`.
 
-        These can differ from the record's own, because a rollback may have restored older files.
+        The domain and values may differ from the most recently recorded ones, because a rollback may have restored
+        older files.
         """
         version = self.find_version(files)
         if version is None or version.domain is None or version.values is None:
@@ -131,7 +132,7 @@ def load_record(call: Call, stack: str) -> Record | None:
 
 
 def plan_record(call: Call, stack: str, record: Record) -> dict[str, Operation]:
-    """Return the operation that stores `record`, keyed by the operation's title.
+    """Return the API operation that stores `record`, in a dict keyed by a description of the operation.
 
     The result is empty if the same record is already stored. Raises InvalidRequest.
     """

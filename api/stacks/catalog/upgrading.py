@@ -41,9 +41,10 @@ RETRY_S = 900.0
 
 
 class _Lookup(Struct, frozen=True):
-    """The cached registry responses for a stack, valid while it runs the tags and digests in `running`.
+    """The cached registry responses for a stack, valid while the stack runs the tags and digests in `running`.
 
-    `identical` holds the (app, tag) pairs for which the digest in `found` refers to the same image as the running one.
+    `identical` holds the (app, tag) pairs for which the digest in `found` refers to the same image as the running
+    digest.
     """
 
     running: frozenset[tuple[str, str]]

@@ -1,6 +1,6 @@
-"""Changes a stack's settings (variables, domains and service fields) and redeploys its stored source.
+"""Changes a stack's settings (variables, domains and service fields) and redeploys the stack.
 
-This needs no git server, registry or build.
+The deploy uses the stack's stored definition, so it needs no git server, registry or build.
 """
 
 from __future__ import annotations
@@ -132,7 +132,8 @@ def _check_services(
 ) -> None:
     """Check that each change applies to the service it names. Raises NotFound, InvalidRequest or Conflict.
 
-    `rendered` names the services that the next deploy would recreate if a user has deleted them.
+    `rendered` names the services in the stack's stored definition. They count as known even if a user has deleted them,
+    because the next deploy would recreate them.
     """
     for name, change in body.services.items():
         place, own = f"services.{name}", settings.get_service(name)

@@ -1,4 +1,4 @@
-"""Exports a stack's settings into its compose files, in a form that docker compose can read. Pure."""
+"""Exports a stack's settings into its compose files, in a form that docker compose can read."""
 
 from __future__ import annotations
 
@@ -30,11 +30,13 @@ _LIMITS = {
     "memory_limit": ("limits", "memory"),
 }
 _SHORT_KEYS = {"cpu_limit": "cpus", "memory_limit": "mem_limit", "memory": "mem_reservation", "replicas": "scale"}
-"""The short compose key for each setting. Docker Compose rejects a service if it differs from `deploy`."""
+"""The short compose key for each setting. Docker Compose rejects a service whose short key contradicts its `deploy`
+section.
+"""
 _SECRET_REFERENCE = re.compile(rf"\$\$\({PREFIX}(\w+)\)")
 _COMMAND = ("entrypoint", "command", "args")
 _DATABASE_FIELDS = {"secrets", "image_volumes"}
-"""Fields of an added database that are not reported as lost. A variable replaces the password's secret."""
+"""Fields of an added database that the export does not report as omitted. A variable replaces the password's secret."""
 
 
 class _Reset:

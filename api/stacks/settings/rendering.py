@@ -1,8 +1,8 @@
 """Computes a stack's new specs after a settings change, preserving manual changes to its services.
 
-To render is to apply the settings to the source, the specs as the stack's files define them. The whole source is
-rendered with all settings, so a change also applies what earlier, failed changes did not. The running specs contribute
-only their manual changes and the secret versions that they use.
+The source is the set of specs that the stack's files define. Rendering applies the settings to the source. The whole
+source is rendered with all settings, so a change also applies earlier changes whose deploys failed. The running specs
+contribute only their manual changes and the secret versions that they use.
 """
 
 from __future__ import annotations
@@ -81,7 +81,8 @@ async def render_change(
     rendered = await complete_render(call, stack, replace(new.objects, notes=notes))
     others = [old]
     if body.variables and _has_manual_changes(previous, running):
-        # Fields that use a variable count as set even if it gets the same value again, or a different secret value.
+        # A field that uses a variable counts as set by the request, even if the variable keeps its value or only its
+        # secret value changes.
         without = replace(
             changed, variables={key: each for key, each in changed.variables.items() if key not in body.variables}
         )
@@ -198,8 +199,8 @@ class _ManualChangeMerger:
     def select_changes(self, rendered: DesiredObjects, new: Rendered, others: Collection[Rendered]) -> DesiredObjects:
         """Return the objects that the deploy must change or wait for. The stack's other objects are left alone.
 
-        `rendered` is `new` in the form that the cluster receives. `others` are renders without the change, the first
-        being the render from before the change.
+        `new` is the stack rendered with the settings change, and `rendered` is the same in the form that is deployed.
+        `others` are renderings without the change. The first of them is from before the change.
         """
         specs = {}
         for name, spec in rendered.specs.items():
@@ -278,7 +279,9 @@ class _ManualChangeMerger:
     def _list_data_to_write(
         self, rendered: DesiredObjects, new: Rendered, old: Rendered, specs: Mapping[str, Any]
     ) -> set[_DataKey]:
-        """Return the secrets and config files to write. The rest are left alone, so a `secret update` survives."""
+        """Return the secrets and config files to write. Others are not rewritten, so manually updated values
+        survive.
+        """
         # The newest version of a generated secret may be from a change that was rolled back.
         gained = {
             data

@@ -54,7 +54,9 @@ _NOT_STORED_WARNING = "the earlier settings are no longer stored, so today's are
 
 
 class RestoredSettings(Struct, frozen=True):
-    """The objects that a rollback restores, and the operations that store their settings, keyed by title.
+    """The objects that a rollback restores, and the API operations that store their settings.
+
+    `operations` is keyed by a description of each operation.
 
     Attributes:
         sized: the apps whose replica count comes from a setting, either now or in the rollback target.
@@ -75,10 +77,10 @@ class RestoredSettings(Struct, frozen=True):
 async def restore_settings(
     call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None = None, *, restores_added: bool = False
 ) -> RestoredSettings:
-    """Render the target of a user-requested rollback. Raises ApiError.
+    """Compute the objects and settings that a user-requested rollback restores. Raises ApiError.
 
-    The target has the source, settings and manual changes of `objects`, except for the current settings that
-    `choose_settings` keeps. `row` is the target's deploy, if there is one.
+    The result has the stack definition, settings and manual changes recorded in `objects`, except for the current
+    settings that `choose_settings` keeps. `row` is the deploy to roll back to, if known.
     """
     if not _has_settings(call.state, stack):
         return RestoredSettings(objects)
@@ -103,7 +105,8 @@ async def restore_settings(
     if is_unadmitted or stored.names_new_databases(settings):
         stored.rely_on_inputs(call, earlier, objects.settings_version)
     specs = await complete_render(call, stack, replace(rendered.objects, notes=()))
-    # A kept worker cannot keep running the current code if the target lacks the service that it extends.
+    # A worker that the rollback keeps cannot go on running the current code if the earlier version lacks the service
+    # that the worker extends.
     skipped = kept.intersection(specs.specs) | (earlier.added_services - settings.added_services)
     objects = await trio.to_thread.run_sync(
         _merge_target, call.state, stack, objects, (target, previous), specs, skipped
@@ -237,10 +240,11 @@ def _merge_target(
     rendered: DesiredObjects,
     skipped: Collection[str],
 ) -> ReplacedObjects:
-    """Return `objects` with the rendered services, plus the manual changes from `objects` or else the live specs.
+    """Return the rollback target `objects` with newly rendered services, preserving manual changes.
 
-    `renderings` holds the rendering of `objects` and that of the running stack. `skipped` names the services whose
-    entries in `objects` are ignored, because they stay added or removed as they currently are.
+    The manual changes come from `objects`, or from the running spec if `objects` lacks the service. `renderings` holds
+    the rendering of `objects` and the rendering of the running stack. `skipped` names the services whose entries in
+    `objects` are ignored, because the rollback neither adds nor removes them.
     """
     assert rendered.settings is not None
     running, services = describe_running(state, stack), rendered.settings.services.items()

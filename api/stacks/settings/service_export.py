@@ -1,4 +1,4 @@
-"""Exports the spec of an app or job as a compose service. Pure."""
+"""Exports the spec of an app or job as a docker compose service. Does no I/O."""
 
 from __future__ import annotations
 

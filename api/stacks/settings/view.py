@@ -1,4 +1,4 @@
-"""API views of a stack's settings (variables, routes and service fields), each with where it was defined."""
+"""API views of a stack's settings (variables, routes and service fields), and where each was defined."""
 
 from __future__ import annotations
 

@@ -24,8 +24,8 @@ class AwaitedPorts(Struct, frozen=True, kw_only=True):
         udp: the published UDP ports, if there are no routes.
         is_routed: whether the ports are route targets, which must all be open. For published ports, one open port is
             enough, because programs often use only some of them.
-        holds_traffic: false for a spec that an earlier version stored. Its replicas may have served without these
-            ports, for example other apps on another port, so a closed port is only reported.
+        holds_traffic: whether a closed port keeps requests away, instead of only being reported. False for a spec that
+            an earlier version stored, whose replicas may have been serving other apps on a different port.
     """
 
     replica: str

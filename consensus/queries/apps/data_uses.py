@@ -118,7 +118,7 @@ def list_users(state: State, table: str, key: str) -> list[str]:
 
 
 def list_other_users(state: State, secret: str) -> list[str]:
-    """Return the users of a secret other than apps and jobs, such as ``pipeline web``."""
+    """Return the objects other than apps and jobs that use a secret, such as ``pipeline web``."""
     home = map_namespaces(state, "secrets")
     namespace = home(secret) or DEFAULT
     pipelines = [

@@ -155,7 +155,7 @@ def _list_max_stop_times_s(state: State, app: App) -> Iterator[float]:
 
 
 def _find_start_limit_s(state: State, task: Task, wall_s: float) -> float:
-    """Return the time until which the task's health checks allow it to start, or 0 if this is not its first start."""
+    """Return the time by which the task must pass its health checks, or 0 if this is not its first start."""
     status = task.status
     if status.state is not TaskState.RUNNING or status.restart_count or task.first_served_at_s or task.serving:
         return 0.0

@@ -131,14 +131,15 @@ def _is_migrated(state: State, spec: AppSpec, app: App | None, revision: int) ->
     """Return whether a revision predates the stack's current migrations, and so need not wait for them."""
     if state.feature_level >= STACK_STATES:
         return app is not None and has_started(state, app, revision)
-    # These rollbacks do not restore one-shots, which keep needing the failed deploy's migration.
+    # Below this feature level, a rollback does not restore one-shot apps, so they still need the failed deploy's
+    # migration.
     return not (app and was_one_shot(state, app)) and infer_migrated(state, spec.namespace, app, revision)
 
 
 def _find_later_migration(state: State, app: App | None, dependency: Dependency) -> AwaitedApp | None:
-    """Return the running deploy's migration as an unmet dependency, while its app is still at an earlier version.
+    """Return the running deploy's migration as an unmet dependency, while the migration app still has its old spec.
 
-    The success of that earlier version must not satisfy the dependency.
+    A successful run of the old spec must not satisfy the dependency.
     """
     if app is None or dependency.condition != "completed" or (other := state.apps.get(dependency.app)) is None:
         return None
@@ -273,7 +274,9 @@ def _is_rolling_back(state: State, app: App) -> bool:
 
 
 def _find_automatic_replacement(state: State, app: App) -> Deployment | None:
-    """Return the app's deployment if it replaces replicas without a trial or manual approval, which may take days."""
+    """Return the app's deployment if it replaces replicas without a canary phase or manual approval, which may take
+    days.
+    """
     deployment = state.find_deployment(app)
     if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS or deployment.promoted:
         return None

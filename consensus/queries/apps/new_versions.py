@@ -1,8 +1,8 @@
 """Finds new versions of secrets and configs that must be rolled out to an app automatically.
 
-A rollback is not undone automatically: only versions newer than those of the app's latest deployment count
-(`App.data_versions`). The password of a database created with `hivemind database add` is the exception, because its
-server accepts only the newest version.
+Only versions newer than the ones that the app's latest deployment tried are rolled out (`App.data_versions`), so that a
+rollback is not reverted automatically. The password of a database created with `hivemind database add` is the
+exception, because its server accepts only the newest version.
 """
 
 from __future__ import annotations

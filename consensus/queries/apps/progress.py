@@ -23,8 +23,8 @@ class Progress(Struct, frozen=True, kw_only=True):
 
     Attributes:
         wanted: the desired number of new replicas in this step.
-        counted: how many of them have served for `min_healthy`, or are allowed to fail.
-        failing: how many of them are failing, excluding failures that a manual promotion accepted.
+        counted: how many new replicas have served for `min_healthy`, or are allowed to fail.
+        failing: how many new replicas are failing, excluding failures that a manual promotion accepted.
         unplaced: the first new replica that the scheduler could not place, or None.
         counts_next_at_s: when the next serving replica will have served for `min_healthy`; infinity if there is none.
         deadline_at_s: when the step fails unless it makes progress.

@@ -1,6 +1,6 @@
 """Detects compose services that must not run twice during an update: one replica, listening on no port.
 
-Such a service is a scheduler or a worker. Overlapping replicas would run its tasks twice, and it has no clients that
+Such a service is a scheduler or a worker. Overlapping replicas would do its work twice, and it has no clients that
 would notice a gap. Many servers declare no port in a compose file, so the decision is based on the sockets that the
 node observes.
 """

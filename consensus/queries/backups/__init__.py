@@ -5,7 +5,7 @@ backup_images.py      the container images that a stack backup needs or lacks, w
 clones.py             queries about stack clones and restore tests, which restore a backup into a separate namespace
 deploy_points.py      deploy recovery points: the local volume snapshots taken before a deploy starts new code
 dumps.py              database dumps: which container runs a backup schedule's commands, and whether it is allowed
-host_path_backups.py  determines which node holds each host path of a stack, and whether the stack's backups may read it
+host_path_backups.py  finds the node that holds each host path of a stack, and whether backups may read that path
 protection.py         determines whether apps' node-local data is protected by replication, backups, both or neither
 recovery.py           chooses the best way to recover a volume's data from its backups, and describes what would be lost
 restore_progress.py   computes the progress of a restored stack's services, using the same rules as for a deploy

@@ -39,7 +39,8 @@ def list_images(specs: Iterable[AppSpec | JobSpec]) -> list[str]:
 def describe_gaps(point: RecoveryPoint, images: Iterable[str]) -> list[str]:
     """Return a warning for everything missing from the recovery point. `images` are the external images needed."""
     stored = {each.name for each in point.engine_images}
-    # Otherwise the nodes had no container engine, or `uncovered` has all images.
+    # If no image was stored although the backup covers images, either the nodes had no container engine or `uncovered`
+    # already lists all the images.
     missing = [each for each in images if each not in stored] if stored or not point.covers_images else []
     gaps = dict.fromkeys(map(name_gap, missing), "it is pulled from its registry") | point.uncovered
     return [f"not in the recovery point: {what} ({why})" for what, why in gaps.items()]
@@ -48,7 +49,8 @@ def describe_gaps(point: RecoveryPoint, images: Iterable[str]) -> list[str]:
 def advise_other_image(state: State, stack: str) -> str:
     """Return advice for a restore that is blocked by a missing image, or "" if a normal deploy can fix it.
 
-    Once the data is in place, a second restore would discard the commits that the first has replayed.
+    Once the data is in place, a second restore would discard the database commits that the first restore replayed from
+    the WAL archive.
     """
     row = find_newest_restore(state, stack)
     if row is None or not (row.is_holding or (not row.status.is_final and row.status is not RestoreStatus.STARTING)):

@@ -1,6 +1,6 @@
 """Queries about deploy recovery points: the local volume snapshots taken before a deploy starts new code.
 
-They determine which containers must wait for the snapshots, and which point a rollback with data restores.
+These queries determine which containers must wait for the snapshots, and which point a rollback with data restores.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ class LocalPoint(Struct, frozen=True, kw_only=True):
         objects: all of the stack's objects before the deploy.
         spread_s: how far apart in time the snapshots may be; 0 if they are from the same instant.
         missing: for each volume that cannot be restored, the reason.
-        is_complete: whether at most anonymous volumes are missing. Users cannot put those in the storage pool.
+        is_complete: whether all named volumes have a snapshot. Anonymous volumes may be missing, because users cannot
+            put them in the storage pool that supports snapshots.
     """
 
     objects: ReplacedObjects
@@ -88,8 +89,8 @@ def list_undone_deploys(state: State, stack: str, to: int | None = None) -> list
     """Return the deploys that a rollback undoes, oldest first.
 
     These are the deploy that replaced the target version, and the attempts that followed it. By default, the target is
-    the last version that worked before the newest change. With `to`, it is that deploy's version, at the end of the
-    time that it ran.
+    the last version that worked before the newest change. With `to`, the target is the version of deploy number `to`,
+    just before it was replaced.
     """
     rows = list_deploys(state, stack)
     changes = [row for row in rows if not (row.changes_nothing or _only_reconfigures(row))]
@@ -131,7 +132,10 @@ def find_point_holder(undone: Sequence[StackDeploy]) -> StackDeploy | None:
 
 
 def is_repair(state: State, row: StackDeploy) -> bool:
-    """Return whether rolling back `row`, the newest deploy, needs an earlier point that retention must keep."""
+    """Return whether rolling back `row`, the newest deploy, needs an earlier deploy's snapshots.
+
+    Retention must then keep those snapshots.
+    """
     return find_point_holder(list_undone_deploys(state, row.stack)) is not None
 
 

@@ -1,7 +1,7 @@
 """Chooses the best way to recover a volume's data from its backups, and describes what would be lost.
 
-All advice about lost data is based on `find_recovery`: in alerts, `admin restore`, `volume info`, `survival` and the
-dashboard.
+All advice about lost data is based on `find_recovery`: in alerts, `admin restore`, `volume info`, the `survival`
+(failure impact) report and the dashboard.
 """
 
 from __future__ import annotations

@@ -149,7 +149,7 @@ def is_finished(state: State, spec: WorkloadSpec) -> bool:
 
 
 def list_held_tasks(state: State, row: Restore) -> list[Task]:
-    """Return the tasks that must end before the swap."""
+    """Return the tasks that must end before the restore replaces the stack's volumes and specs."""
     owners = {spec.name for spec in list_workloads(state, row.stack) if short(spec.name) not in row.spared}
     if row.contents is not None:
         # An app that was just deleted, and that the restore creates again, may still have containers.
@@ -265,7 +265,8 @@ def make_undo(state: State, row: Restore, author: DeployAuthor | None) -> Restor
 def may_prune(state: State, stack: str, now_s: float) -> bool:
     """Return whether the stack's recovery points may be pruned.
 
-    They may not while a restore is reading one, or for a day after a restore, as a user may be trying several in turn.
+    Pruning is forbidden while a restore is reading a recovery point, and for a day after a restore, because a user may
+    be trying several points in turn.
     """
     if any(row.source.stack == stack and row.source.point for row in list_open_restores(state)):
         return False

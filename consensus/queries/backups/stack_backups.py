@@ -153,7 +153,8 @@ def archives_wal(state: State, volume: str) -> bool:
 def is_removed(state: State, stack: str) -> bool:
     """Return whether only the volumes of a stack are left.
 
-    Such a stack gets no new backups, because they would displace the backups from which it can be started again.
+    Such a stack gets no new backups, because backups without its apps would displace the older ones from which the
+    stack can be started again.
     """
     row = get_stack_backup(state, stack)
     had_workloads = any(each is not None and each.report.has_workloads for each in (row.last, row.last_good))

@@ -1,6 +1,6 @@
 """Retention of the volume copies that are kept so that a user can undo a restore or a deploy.
 
-See `consensus.model.copy_record.Undo`.
+Each such copy holds the data that the restore or deploy replaced. See `consensus.model.copy_record.Undo`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ from consensus.queries.volumes.databases import list_volume_databases
 from consensus.store.state import State
 
 MAX_UNDO_COPIES = 5
-"""How many copies a volume keeps from before restores. The same number is kept from before deploys of its folder."""
+"""How many copies of its replaced data a volume keeps for undoing restores.
+
+The same limit applies separately to the copies kept for undoing deploys of a project folder.
+"""
 
 
 def can_undo(state: State) -> bool:
@@ -37,7 +40,7 @@ def can_undo(state: State) -> bool:
 
 
 def can_keep_partial(state: State) -> bool:
-    """Return whether a deploy of a folder may keep only the files that it replaces."""
+    """Return whether a deploy of a project folder may keep only the replaced files for an undo, not a full copy."""
     return state.feature_level >= PARTIAL_UNDO
 
 
@@ -97,8 +100,9 @@ def may_expire(state: State, copy: KeptCopy) -> bool:
 def list_surplus(state: State) -> list[KeptCopy]:
     """Return the copies to delete before they expire.
 
-    When a volume has more than MAX_UNDO_COPIES, the oldest is still kept, because it holds the data from before a
-    series of attempts. On a full disk, each volume keeps only its newest copy, so that the copies do not stop any app.
+    When a volume has more than MAX_UNDO_COPIES copies, the oldest is still kept, because it holds the data from before
+    a series of attempts. On a full disk, each volume keeps only its newest copy, so that the copies do not take disk
+    space that apps need.
     """
     full = {node_id for _, node_id in list_full_volumes(state)}
     full.update(node.id for node in state.nodes.values() if node.condition(ConditionKind.DISK_FULL))

@@ -54,7 +54,8 @@ def compute_limit_bytes(state: State, row: StackBackup, now_s: float) -> int | N
     plan, tests = plan_downloads(state, state.backup_policy.settings, now_s), row.tests
     if plan.limit_bytes is None or not tests.skips or tests.ended_at_s is None:
         return plan.limit_bytes
-    # The skipped test may have used its share, and is repeated ahead of the schedule.
+    # A skipped test is retried ahead of schedule and may already have used its share, so the limit is prorated by the
+    # elapsed time.
     return int(plan.limit_bytes * min(1.0, max(0.0, now_s - tests.ended_at_s) / plan.period_s))
 
 

@@ -1,8 +1,8 @@
 """Queries about which apps own an HTTP domain, and which nodes serve it.
 
-Several apps may share a domain under different paths. A domain belongs to the tenant whose app used it first, and so do
-the names that a tenant's wildcard covers. Users who are limited to some namespaces cannot take over requests from apps
-in other namespaces. No app may use the domain of the dashboard and the API.
+Several apps may share a domain under different paths. A domain belongs to the tenant whose app used it first, and all
+names under a tenant's wildcard domain belong to that tenant. Users who are limited to some namespaces cannot take over
+requests from apps in other namespaces. No app may use the domain of the dashboard and the API.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def find_route_owner(state: State, route: HttpRoute, *, but: str = "") -> str | 
 
 
 def is_of_another_tenant(state: State, domain: str, namespace: str) -> bool:
-    """Return whether `domain` belongs to a different tenant than `namespace` does."""
+    """Return whether `domain` belongs to a tenant other than the tenant of `namespace`."""
     if not state.tenants:
         return False
     own = state.tenant_by_namespace.get(namespace)

@@ -48,7 +48,7 @@ def is_named_as_in_docker(state: State, spec: AppSpec, service: str) -> bool:
 
 
 def is_reached_at_own_nodes(state: State, app: App) -> bool:
-    """Return whether a port of the app or its services uses the mode `host`, so clients depend on its nodes."""
+    """Return whether the app or its services publish a port in `host` mode, only on nodes with its replicas."""
     services = (state.services[name] for name in app.service_names if name in state.services)
     return app.spec.has_host_mode or any(port.mode == "host" for service in services for port in service.ports)
 
@@ -80,7 +80,7 @@ def list_receivers(state: State, service: Service) -> list[Task]:
 def _is_finishing(state: State, task: Task) -> bool:
     """Return whether the task is a dependency's last replica and is being replaced.
 
-    Requests in progress in dependent apps may still connect to it.
+    The task stays an endpoint, because dependent apps may need it to finish their requests in progress.
     """
     if task.wanted or task.serving_since_s is None or not state.get_members(lookups.APPS_BY_DEPENDENCY, task.app):
         return False

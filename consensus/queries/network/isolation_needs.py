@@ -1,8 +1,8 @@
 """Determines which workloads need their node's firewall rules, and which may run on nodes without them.
 
 Only nodes in the overlay network filter packets. Every compose stack has networks, so networks alone do not keep a
-workload off other nodes. A *guard*, meaning isolation that a user explicitly asked for, does: an isolated tenant, a
-cloned stack, a recovery dry run (rehearsal), a network policy or `internal`.
+workload off other nodes. Only a *guard* restricts placement. A guard is isolation that a user explicitly asked for: an
+isolated tenant, a cloned stack, a recovery dry run (rehearsal), a network policy or `internal`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 UNGUARDED_LABEL = "hivemind.unguarded"
-"""The node label that lets workloads run without their guards on a node that has no overlay network.
+"""The node label that lets workloads run without their requested isolation on a node that has no overlay network.
 
 Its value lists the namespaces, as in ``shop+blog``, or is ``*`` for all.
 """
@@ -32,7 +32,7 @@ def needs_isolation(state: State, app: str, spec: AppSpec) -> bool:
 
 
 def name_guard(state: State, owner: str, spec: AppSpec) -> str:
-    """Return a description of one guard that applies to the tasks of `owner` with `spec`, or "" if none does."""
+    """Return a description of one isolation requirement (guard) of the tasks of `owner` with `spec`, or ""."""
     if state.clones and spec.namespace in state.clones:
         return _CLONE
     if state.is_rehearsal:
@@ -47,7 +47,7 @@ def name_guard(state: State, owner: str, spec: AppSpec) -> str:
 
 
 def name_required_guard(state: State, owner: str, spec: AppSpec) -> str:
-    """Like `name_guard`, but return "" if the tasks are exempt because an older version ran them unguarded."""
+    """Like `name_guard`, but return "" if the tasks are exempt because an older version ran them without isolation."""
     guard = name_guard(state, owner, spec)
     return "" if guard not in ("", _TENANT, _CLONE, _REHEARSAL) and _is_exempt(state, owner) else guard
 

@@ -41,9 +41,9 @@ class DrainItem(Struct, frozen=True):
     `blocked` means that it will not leave without a user's action. `pinned` means that the cause is its data on this
     node, so adding another node would not help.
 
-    `volume` is the replicated volume whose move the task is waiting for. The following get entries of their own,
-    without a task and app: a volume that no task on the node mounts, a floating `address` that a provider still routes
-    to the node, and an operation of `stack` that needs the node.
+    `volume` is the replicated volume whose move the task is waiting for. Three kinds of items have no task or app: a
+    volume that no task on the node mounts, a floating `address` that a provider still routes to the node, and an
+    operation of `stack` that needs the node.
     """
 
     task_id: str
@@ -95,8 +95,8 @@ def count_available(state: State, app: App) -> int:
 def omit_waiting_successors(state: State, tasks: Collection[Task]) -> list[Task]:
     """Return `tasks` without the unscheduled successors of replicas that still serve on a draining node.
 
-    Such successors block the drain, but are not a failure of their app. A replica on a lost node is represented by its
-    successor.
+    Such successors block the drain, but are not a failure of their app. Replicas on lost nodes are also omitted if
+    their successor is listed.
     """
     tasks = omit_superseded(state, tasks)
     draining = {node.id for node in state.nodes.values() if node.draining and node.holds_tasks}

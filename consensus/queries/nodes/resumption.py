@@ -1,8 +1,8 @@
 """Prevents a node drain or cordon from stranding replicas that a restore, deploy or similar operation stops.
 
 An operation does not stop replicas while the node with their data accepts no containers. If the node is drained after
-the operation began, the operation may still start its replicas there. The drain then treats them like any other
-replicas.
+the operation began, the operation may still start its replicas there. The drain then handles these replicas like any
+others.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def explain_no_restart(state: State, volume: str, node_id: str) -> str:
 
 
 def map_interrupted(state: State, node_id: str) -> dict[str, str]:
-    """Compute `Node.interrupted`, the apps that operations are changing, for a node entering maintenance now."""
+    """Return the apps that operations are changing when a node enters maintenance, for `Node.interrupted`."""
     if state.feature_level < STARTABLE_SUCCESSORS:
         return {}
     is_last = not any(node.schedulable for node in state.nodes.values() if node.id != node_id)

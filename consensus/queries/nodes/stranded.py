@@ -158,8 +158,9 @@ def _suggest_restore(state: State, apps: Sequence[str], volumes: Sequence[Volume
 def _find_reachable(state: State, volume: Volume) -> Recovery | None:
     """Return the best recovery option that works without the volume's node, or None.
 
-    Backups in a directory are usually on that node. File backups and dumps there are left out, because the user can
-    restore them from a file instead, which is not possible for WAL.
+    Backups in a directory are usually on that node. File backups and dumps in a directory are left out, because the
+    user is advised to restore from a backup file instead. A WAL archive cannot be restored from a file, so it is kept
+    as an option.
     """
     recovery = find_recovery(state, volume, without_node=True, is_outdated=is_from_backup(state, volume))
     return None if recovery is None or (recovery.directory and recovery.kind in ("files", "dump")) else recovery

@@ -11,7 +11,8 @@ from consensus.store.state import State
 
 
 def confines(state: State, reach: frozenset[str] | None) -> bool:
-    """Return whether an app or job becomes confined when a user with this permission scope writes it.
+    """Return whether an app or job must be kept off the process engine when a user with this permission scope writes
+    it.
 
     `reach` is the set of namespaces in which the user has permission, or None for all.
     """

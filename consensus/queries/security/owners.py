@@ -126,7 +126,7 @@ def find_owner_fault(state: State, delegate: Delegate, ownership: Ownership, now
     owner, needs_power = ownership.owner, is_privileged(delegate, ownership)
     if owner is None:
         return "its owner was deleted"
-    # A user whose login has lapsed may have left, so the same objects stop as when a user is deleted.
+    # A user whose single sign-on login has expired may have left the organization, so treat the user as deleted.
     if (absence := explain_inactive_user(state, owner, now_s)) and (
         delegate.is_exposed or needs_power or owner.user_id not in state.users
     ):
@@ -152,7 +152,7 @@ def _explain_missing_permission(state: State, delegate: Delegate, person: Person
 
 
 def map_choosers(state: State, ownership: Ownership) -> dict[str, str]:
-    """Return the entries of `chosen_by` that refer to the object's current destinations."""
+    """Return the user who set each of the object's current destination settings, from `chosen_by`."""
     present = map_destinations(state, ownership.kind, ownership.key) if ownership.chosen_by else {}
     return {field: user_id for field, user_id in sorted(ownership.chosen_by.items()) if field in present}
 

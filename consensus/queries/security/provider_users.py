@@ -17,7 +17,8 @@ def find_account(state: State, issuer: str, subject: str) -> ProviderUser | None
 
 
 def find_lapse_s(state: State, account: ProviderUser) -> float | None:
-    """Return the Unix time after which the user must log in again for anything to act on their behalf.
+    """Return the Unix time after which the user must log in again before API keys and pipelines may act on their
+    behalf.
 
     Returns None if the provider has been deleted.
     """
@@ -26,10 +27,10 @@ def find_lapse_s(state: State, account: ProviderUser) -> float | None:
 
 
 def explain_lapse(state: State, user_id: str, now_s: float) -> str:
-    """Return why nothing may act for the user until their next login, or "" if it may, as for all local users.
+    """Return why the user must log in again before anything may act for them, or "" if no login is needed.
 
-    The cluster hears from a provider only at logins, so the permissions of a person who has left must expire
-    automatically.
+    Local users never need such a login. The cluster hears from a provider only at logins, so the permissions of a
+    person who has left must expire automatically.
     """
     account = state.provider_users.get(user_id)
     if account is None:

@@ -1,6 +1,6 @@
-"""Finds and replaces the encrypted values in the replicated state, for rotating the cluster's member key.
+"""Finds and replaces the encrypted values in the replicated state, for rotating the cluster's encryption key.
 
-These are the fields whose names end with `_encrypt_value`.
+The encrypted fields are those whose names end with `_sealed`.
 """
 
 from __future__ import annotations

@@ -140,7 +140,7 @@ def list_app_volumes(state: State, app: str) -> frozenset[str]:
 def make_restore_scope(state: State, row: Restore) -> Scope:
     volumes = {restores.find_volume_key(state, row.stack, each.name) for each in row.volumes}
     volumes.update(each.origin for each in row.volumes if each.source == "snapshot")
-    # The swap also needs the nodes that hold the current data, which an undo goes back to.
+    # Replacing the volumes also needs the nodes that hold the current data, because an undo returns to that data.
     nodes = frozenset(each.node_id for each in row.volumes if each.node_id) | _list_volume_nodes(state, volumes)
     nodes |= {each.node_id for each in row.paths}
     return Scope(volumes=frozenset(volumes), nodes=nodes)
@@ -218,7 +218,7 @@ def _claim_upgrades(state: State, stack: str) -> Iterator[Claim]:
 def _claim_loads(state: State, stack: str) -> Iterator[Claim]:
     """Claim the volumes into which a database dump is being loaded, which can outlast the API request.
 
-    A load on a lost node claims nothing, so that the volume can be recovered.
+    A dump load on a lost node claims nothing, so that the volume can be recovered.
     """
     for copy in map(state.live_copies.__getitem__, state.find(lookups.LOADING_COPIES, True)):
         volume = state.volumes.get(copy.volume)
@@ -345,7 +345,7 @@ def _claim_deploys(state: State, stack: str) -> Iterator[Claim]:
 
 
 def _claim_pending_deploy(state: State, stack: str) -> Iterator[Claim]:
-    """Claim a deploy in progress whose remaining work would be lost if a settings change superseded it."""
+    """Yield a claim for a running deploy whose remaining work would be lost if a settings change superseded it."""
     row = find_open_deploy(state, stack)
     if row is None or row.status is StackDeployStatus.FINISHING:
         return
@@ -381,7 +381,8 @@ def _is_replacing(rollout: Deployment) -> bool:
 def _claim_helm_changes(state: State, stack: str) -> Iterator[Claim]:
     """Claim the apps of Helm releases that are being changed.
 
-    The release's secret names the daemon that is running the change, and the change ends if that daemon stops.
+    The secret that stores the release names the daemon that is running the change, and the change ends if that daemon
+    stops.
     """
     for secret in map(state.secrets.__getitem__, state.find(lookups.HELM_CHANGES, stack)):
         node_id, _, boot_id = secret.labels.get("node", "").partition("/")

@@ -1,6 +1,6 @@
 """Queries for rotating the password of a database that was created with `hivemind database add`.
 
-They find the database server that a password secret belongs to, and the apps that still use an older password.
+These queries find the database server that a password secret belongs to, and the apps that still use an older password.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def find_server(state: State, secret: Secret) -> App | None:
 def find_following_server(state: State, secret: Secret) -> App | None:
     """Return the database app if it automatically applies each new version of `secret`, otherwise None.
 
-    In that case, no client app may stay on an older version.
+    If the server applies each new password, no client app may stay on an older version of the secret.
     """
     server = find_server(state, secret) if state.feature_level >= DATABASE_PASSWORDS else None
     return server if server is not None and applies_password(server.spec) else None

@@ -201,7 +201,7 @@ def _observe_lost_migration(
         patience_s = min(patience_s, OUTAGE_TIMEOUT_S)
     due_at_s = node.status_since_s + patience_s
     message = f"its node {node.id} is lost, so its result is unknown"
-    # The message of its rollout would replace this one.
+    # Clear the deployment id, because the rollout's message would otherwise replace this message.
     seen = replace(seen, deployment_id="")
     if now_s < due_at_s:
         return replace(seen, message=f"{message}; waiting for the node", due_at_s=due_at_s)

@@ -4,8 +4,8 @@ Each running operation holds claims on volumes, apps and nodes (`claims.py`). Be
 switches a volume, it looks up that `Step` in the conflict table `RULES`, and the step runs, waits or is refused.
 Failover, fencing, cancellation, shutdown and the replacement of lost replicas are not steps, so they never wait.
 
-Waits must not form a cycle. A waiting step claims nothing for its next stage, and no step waits for an activity that
-waits for the step's current stage.
+Waits must not form a cycle. To prevent deadlock, a waiting operation does not yet claim what its next stage needs, and
+no step may wait for an activity that is itself waiting for the step's operation.
 """
 
 from __future__ import annotations
@@ -97,8 +97,9 @@ RULES: Mapping[Step, Rule] = {
 def list_conflicts(state: State, step: Step, stack: str, scope: Scope | None = None) -> Iterator[Claim]:
     """Yield the claims that prevent a step from running now. Without `scope`, the step affects the whole namespace.
 
-    Below the feature level for this table, only `apply.legacy_conflicts` applies to commands. Backups and daemon
-    restarts wait at any level, because no command's result depends on that.
+    Until the cluster reaches the feature level that introduced the conflict table, only `apply.legacy_conflicts`
+    applies to commands. Backups and daemon restarts wait at any level, because their waiting does not affect the result
+    of any Raft command.
     """
     if state.feature_level < OPERATIONS and step not in (Step.STACK_BACKUP, Step.DAEMON_RESTART):
         return
@@ -138,7 +139,10 @@ def list_node_conflicts(state: State, step: Step, node_id: str) -> list[Claim]:
 
 
 def _is_overridden(state: State, claim: Claim, node_id: str) -> bool:
-    """Return whether a reboot with `--accept-gap` overrides a migration's claim, so a hung one cannot block it."""
+    """Return whether a reboot with `--accept-gap` overrides a migration's claim.
+
+    This keeps a hung migration from blocking the reboot.
+    """
     run = find_running_reboot(state)
     return claim.activity is Activity.MIGRATION and run is not None and run.accept_gap and run.step.node_id == node_id
 
@@ -167,7 +171,7 @@ def find_move_conflict(state: State, group: VolumeGroup) -> Claim | None:
         return None
     claims = list_conflicts(state, Step.MOVE, group.namespace, Scope(volumes=frozenset(group.volumes)))
     for claim in claims:
-        # The databases that load a restore's dumps cannot start until their volumes are in the pool.
+        # The databases that load a restore's dumps cannot start until their volumes are in the storage pool.
         is_awaited = claim.activity is Activity.RESTORE_SWAP and state.restores[claim.id].is_swapped
         if not (_is_overridden(state, claim, group.writer) or (is_awaited and not list_placed_users(state, group))):
             return claim
@@ -305,6 +309,6 @@ def find_task_conflict(state: State, task: Task) -> Claim | None:
 def _has_stopping_run(state: State, app: str) -> bool:
     """Return whether a stopped run of the migration may still be working.
 
-    It keeps working during its grace period, and until its dependents have stopped.
+    A stopped container keeps running during its grace period, and until the apps that depend on it have stopped.
     """
     return any(not task.wanted and may_run(state, task) for task in state.list_app_tasks(app))

@@ -106,7 +106,7 @@ def find_due_s(state: State, preview: Preview, now_s: float) -> float:
 def find_payer(state: State, parent: Pipeline) -> str:
     """Return the id of the tenant whose quotas the previews of `parent` count against, or "" if there is none.
 
-    They count against the stack's tenant once a member of it has written the stack's settings, which include the
+    Previews count against the stack's tenant once a tenant member has written the stack's settings, which include the
     previews' own quotas.
     """
     is_of_team = parent.author_rights == "namespaces" and state.feature_level >= OWNERS
@@ -168,8 +168,8 @@ def _has_containers(state: State, namespace: str) -> bool:
 def derive_pipeline(state: State, parent: Pipeline, preview: Preview, known: Pipeline) -> Pipeline:
     """Return the preview's pipeline, `known`, updated with settings and an owner derived from `parent`.
 
-    It keeps the credentials for the git server, which only nodes read, and gets no other secret or variable from
-    `parent`.
+    The preview's pipeline keeps the credentials for the git server, which only nodes read, and gets no other secret or
+    variable from `parent`.
     """
     spec, request = parent.spec, preview.request
     assert spec.stack_config is not None

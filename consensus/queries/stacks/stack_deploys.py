@@ -88,7 +88,7 @@ def is_down(state: State, app: App) -> bool:
 
 
 def is_broken(state: State, app: App) -> bool:
-    """Return whether an app is down for a reason other than restarting its current deploy, as after a move."""
+    """Return whether an app is down because of a fault, and not merely restarting, as it does after a move."""
     if not is_down(state, app):
         return False
     current = find_current_deploy(state, app.spec.namespace)

@@ -77,7 +77,7 @@ def _map_runs(state: State, stack: str) -> dict[str, PipelineRun]:
 def is_failed_build(run: PipelineRun) -> bool:
     """Return whether a run that submitted no deploy belongs in the history as a failed or cancelled build.
 
-    A run that a newer push replaced before it started does not.
+    A run that a newer push replaced before it started is left out of the history.
     """
     return run.status is PipelineRunStatus.FAILED or (run.status is PipelineRunStatus.CANCELED and bool(run.node_id))
 

@@ -27,7 +27,10 @@ from consensus.store.tables import list_keys
 
 
 class Waiter(Struct, frozen=True):
-    """A waiting operation. `awaited` describes the operation that blocks it, and the command to end that one."""
+    """An operation that is waiting for another one.
+
+    `awaited` describes the blocking operation, including the command that cancels it.
+    """
 
     title: str
     awaited: str
@@ -95,7 +98,7 @@ def find_awaited_by_backup(state: State, schedule: BackupSchedule, now_s: float)
 
 
 def _list_claimants(state: State, stack: str, now_s: float) -> Iterator[tuple[str, Claim | None]]:
-    """Yield (title, blocking claim or None) for each operation whose next step is due."""
+    """Yield (description, blocking claim or None) for each operation whose next step is due."""
     restore, deploy = find_open_restore(state, stack), find_open_deploy(state, stack)
     if restore and restore.status is RestoreStatus.FETCHING and all(each.is_fetched for each in restore.volumes):
         yield f"restore {restore.number} of stack {stack}", operations.find_restore_conflict(state, restore)

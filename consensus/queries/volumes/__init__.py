@@ -8,7 +8,7 @@ data_transfers.py     decides which newly mounted volumes are filled with the fi
 databases.py          queries about managed PostgreSQL databases: WAL streaming, WAL archives and major versions
 durable_responses.py  routes with `durable_responses`, which delay a response until its writes are on a mirror
 failover_losses.py    describes the writes that a failover left on the former writer, for one alert per stack
-mirror_quota.py       computes the storage that mirrors and in-use automatic snapshots add to a tenant's usage
+mirror_quota.py       computes how much mirrors and mounted automatic snapshots add to a tenant's storage usage
 pool_moves.py         decides which first starts and rollouts wait for a volume to move into the btrfs storage pool
 replica_volumes.py    queries about per-replica volumes, such as `data-2` for the second replica of an app
 update_snapshots.py   queries about the volume snapshots taken automatically before app updates

@@ -94,7 +94,8 @@ def list_standby_nodes(state: State, volume: Volume) -> list[str]:
     if group is None or (group.failover is not None and group.failover.lacks_copy):
         return []
     mirrors = [mirror for mirror in group.mirrors if not is_lost_or_removed(state, mirror.node_id)]
-    # A mirror that is not current may have a complete round of an earlier epoch, which a user may promote.
+    # A mirror that is not current may still have complete snapshots from before the last change of writer, which a user
+    # may promote.
     return [mirror.node_id for mirror in mirrors if mirror.current] or [mirror.node_id for mirror in mirrors]
 
 

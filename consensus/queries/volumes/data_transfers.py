@@ -44,7 +44,7 @@ def list_covering_mounts(source: StoredSource | None, before: AppSpec, after: Ap
 
 
 def list_returning_mounts(state: State, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
-    """Return the covering mounts of previously used volumes, for example when a rollback restores a mount."""
+    """Return the re-added mounts of previously used volumes that would hide files, as after a rollback."""
     if STACK_LABEL not in after.labels:
         return []
     had = {each.name for each in _list_whole_mounts(before)}
@@ -80,7 +80,7 @@ def has_several_replicas(app: App) -> bool:
 
 
 def explain_no_copy(state: State, task: Task, mount: VolumeMount) -> str:
-    """Return why the replica's files under a covering mount cannot be saved at all, or "" if they can."""
+    """Return why the replica's files that a new mount would hide cannot be saved at all, or "" if they can."""
     node = state.nodes.get(task.node_id or "")
     if node is None or is_lost_or_removed(state, node.id):
         return "its container is not reachable"
@@ -95,7 +95,10 @@ def explain_no_copy(state: State, task: Task, mount: VolumeMount) -> str:
 
 
 def explain_no_filling(state: State, app: App, spec: AppSpec, mount: VolumeMount) -> str:
-    """Return why the files under a covering mount must go to a kept copy, or "" if they can fill the volume."""
+    """Return why the files that a new mount would hide cannot be copied into its volume, or "" if they can.
+
+    Such files are saved as a separate retained copy instead.
+    """
     task, *others = list_replicas_with_containers(state, app)
     name, volume, node_id = short(mount.name), _find_volume(state, task, mount), task.node_id or ""
     if has_several_replicas(app):

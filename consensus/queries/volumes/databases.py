@@ -31,7 +31,7 @@ def find_data_group(state: State, database: Database) -> VolumeGroup | None:
 
 
 def find_stream(state: State, database: Database) -> WalStream | None:
-    """Return the database's WAL stream, or None if the volumes' writer, data or mirrors have changed since."""
+    """Return the database's WAL stream, or None if the volumes' writer, data or mirrors changed after it began."""
     stream, group = database.stream, find_data_group(state, database)
     if stream is None or group is None or (stream.group, stream.epoch) != (group.id, group.epoch):
         return None
@@ -57,15 +57,15 @@ def may_commit_alone(state: State, database: Database, task: Task) -> bool:
 def is_unobserved(state: State, database: Database, task: Task) -> bool:
     """Return whether the task may be running a different server than the one that sends the WAL stream.
 
-    That server's arguments, mounts and files are unknown until its node has logged in to it, and by then clients can
-    log in too.
+    That server's arguments, mounts and files are unknown until the node's daemon has connected to it, and by then
+    clients can already connect and commit.
     """
     is_other = database.stream is not None and database.stream.task_id not in ("", task.id)
     return is_other and _is_at_data(state, database, task)
 
 
 def ends_confirmation(state: State, database: Database, task: Task) -> bool:
-    """Return whether the task invalidates the stream's confirmation by starting an unobserved server.
+    """Return whether the task is starting an unverified server, so that the mirror may no longer have all commits.
 
     Until the task reaches its start, failover stays automatic: pulling the image may take minutes, or the node may
     already have been dead when the task was placed.
@@ -75,11 +75,14 @@ def ends_confirmation(state: State, database: Database, task: Task) -> bool:
 
 
 def must_announce_start(state: State, task: Task) -> bool:
-    """Return whether the node must invalidate the confirmation of another server's stream before starting the task."""
+    """Return whether the node must report the task's start before it starts the container.
+
+    The report marks the previous server's WAL stream as no longer known to have all commits.
+    """
     database = state.databases.get(task.app)
     if database is None or database.stream is None or not database.stream.is_confirmed:
         return False
-    # The log may still have the failure of an earlier attempt.
+    # The replicated state may still show the failure of an earlier attempt.
     return is_unobserved(state, database, replace(task, status=TaskStatus(state=TaskState.STARTING)))
 
 

@@ -1,7 +1,7 @@
 """Queries for routes with `durable_responses`, which delay a response until its writes are on a mirror.
 
-They determine which volumes a response waits for, and which mirrors have the acknowledged writes. A request may write
-through any app that it reaches, so a route covers all replicated volumes in its namespace.
+These queries determine which volumes a response waits for, and which mirrors have the acknowledged writes. A request
+may write through any app that it reaches, so a route covers all replicated volumes in its namespace.
 """
 
 from __future__ import annotations

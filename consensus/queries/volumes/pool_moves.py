@@ -101,7 +101,7 @@ def find_move_failed_at_s(state: State, app: App) -> float:
 def _find_unstarted_rollout(state: State, app: App) -> Deployment | None:
     """Return the app's rollout if none of its new replicas has been scheduled yet, otherwise None.
 
-    A move that keeps failing therefore delays a rollout only once.
+    Only such a rollout waits for a move, so a move that keeps failing delays a rollout only once.
     """
     deployment = state.find_deployment(app) if state.volume_policies else None
     if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS:

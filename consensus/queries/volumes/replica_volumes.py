@@ -13,8 +13,9 @@ from consensus.store.state import State
 OWNER = "hivemind.app"
 """The label on a per-replica volume. Its value is the app's name without the namespace."""
 _MAX_CHECKED_REPLICAS = 500
-"""How many replicas' volumes are checked when a command is applied, which must be fast. The scheduler checks all of
-them.
+"""How many replicas' volumes are checked when a command is applied, which must be fast.
+
+The scheduler checks the volumes of all replicas.
 """
 
 

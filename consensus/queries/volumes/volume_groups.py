@@ -120,7 +120,8 @@ def make_default_policy(state: State, volume: str) -> VolumePolicy:
 def _is_default_provisional(state: State) -> bool:
     """Return whether the default of a single copy is only provisional, rather than a user's choice.
 
-    In a cluster that is large enough for failover, it counts as a choice, since a user could have asked for more.
+    In a cluster that is large enough for failover, a single copy counts as the user's choice, since the user could have
+    asked for more copies.
     """
     is_unset = state.feature_level >= GROWING_PROTECTION and "volumes.copies" not in state.settings
     return is_unset and not has_pools_for_failover(state)
@@ -283,8 +284,9 @@ def explain_per_node_data(state: State, volumes: Iterable[str], node_ids: Collec
 def explain_kept_apps(state: State, tasks: Iterable[Task]) -> str:
     """Return a message if an app of `tasks` must wait indefinitely for its lost node, otherwise "".
 
-    `keep_lost`, which all StatefulSets have, is not a reason to wait, because a fenced replica does not count as
-    running. Writing to a network file system is a reason, because the fence does not stop the node's own client for it.
+    `keep_lost`, which all StatefulSets have, is not a reason to wait, because the fence (a lease that the kernel
+    enforces) cuts off the old replica. Writing to a network file system is a reason, because the fence does not stop
+    the node's own NFS or SMB client.
     """
     names = (
         task.app

@@ -31,7 +31,7 @@ class Hold(Struct, frozen=True):
     """A reason why the cluster still needs a node for a replicated volume.
 
     Attributes:
-        volume: the volume that names the group.
+        volume: the volume by which messages refer to its volume group.
         blocked: whether something is preventing progress.
         pinned: whether the problem will not resolve by waiting.
     """
@@ -135,7 +135,8 @@ def explain_initializing(state: State, task: Task) -> str:
 def list_last_copies(state: State, node_id: str) -> Iterator[Hold]:
     """Yield the volumes whose writer is lost and for which this node has a mirror.
 
-    The state does not record which mirror is the newest, or whether a mirror that is not `current` has older data.
+    Every mirror counts, because the state does not record which mirror is the newest, or whether a mirror that is not
+    `current` has older data.
     """
     for _, group in sorted(state.volume_groups.items()):
         if node_id in group.mirror_ids and has_lost_writer(state, group):

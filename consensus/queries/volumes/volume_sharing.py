@@ -32,7 +32,7 @@ def map_written(spec: WorkloadSpec | None) -> Mapping[str, Sequence[VolumeMount 
 def accepts_writer(spec: WorkloadSpec, other: WorkloadSpec, volume: str) -> bool:
     """Return whether `spec` allows `other` to write to the volume concurrently.
 
-    It does if its mounts are `shared`, or if it has several replicas.
+    Concurrent writes are allowed if the mounts are `shared`, or if `spec` has several replicas.
     """
     shared = {mount.shared for each in (spec, other) for mount in each.written_mounts[volume]}
     has_replicas = getattr(spec, "max_replicas", 1) > 1 and not getattr(spec, "is_global", False)

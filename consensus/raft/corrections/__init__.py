@@ -6,7 +6,7 @@ that it lacks.
 Each module defines a subclass of `SyncObjBase` that overrides a few private methods. `core.Core` combines these mixins,
 and dispatches each message to the mixin that handles it.
 
-- `elections`: pre-votes, terms in all replies, adaptive timeouts, and tracking of the leader.
+- `elections`: pre-votes, the sender's term in every response, adaptive timeouts, and tracking of the leader.
 - `log_matching`: a follower truncates its log only on a conflict, and commits only verified entries.
 - `replication`: the leader keeps one request in flight to each follower.
 - `fan_out`: the leader replicates to learners in rounds, outside the commit path.
@@ -15,5 +15,5 @@ and dispatches each message to the mixin that handles it.
 - `relaying`: voters relay messages around broken links.
 - `applying`: each committed entry is applied exactly once, even if its handler raises.
 - `membership`: one voter change at a time, with the voter set derived from the log.
-- `compaction`: snapshots that keep the log's tail and do not block the event loop.
+- `compaction`: log compaction by snapshots, which keeps recent entries and does not block the event loop.
 """

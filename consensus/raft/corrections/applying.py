@@ -1,8 +1,8 @@
 """Applies committed Raft entries to the state machine exactly once, within a time budget per tick.
 
 Exceptions from the state machine and from callbacks are logged and do not stop the log. Stock PySyncObj retries a
-replicated method that raises forever, which stalls the cluster. It applies an entry twice if the callback raises, and
-it applies all committed entries without yielding.
+replicated method that raises forever, which stalls the cluster. PySyncObj also applies an entry twice if the callback
+raises, and it applies all committed entries without yielding.
 """
 
 from __future__ import annotations

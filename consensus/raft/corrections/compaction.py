@@ -1,7 +1,7 @@
 """Raft log compaction: takes snapshots, and installs snapshots received from the leader.
 
-Snapshots keep the log's tail, do not block the event loop, and are checked for corruption. The event loop captures the
-state, and a worker thread encodes and writes it.
+Compaction keeps the most recent entries and does not block the event loop. Snapshots are checked for corruption. The
+event loop captures the state, and a worker thread encodes and writes it.
 
 Stock PySyncObj drops the whole journal at the next start if the snapshot is newer than the journal's first entry, and
 so loses acknowledged entries. It starts empty if the snapshot cannot be read, and it blocks or forks to write one.

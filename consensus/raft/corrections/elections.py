@@ -75,8 +75,8 @@ class Elections(SyncObjBase):
     def suspect_leader(self) -> None:
         """Schedule an early election because the leader refused a reconnection, as when its process was killed.
 
-        Voters that are still connected to the leader reject the pre-vote. The others are staggered by node id, so that
-        they do not split the vote.
+        Voters that are still connected to the leader reject the pre-vote. The elections of the other voters are
+        staggered by node id, so that they do not split the vote.
         """
         leader = self._getLeader()
         turn = sum(voter < self.node_id and voter != leader.id for voter in self.voter_history.latest)

@@ -37,7 +37,9 @@ class Replication(SyncObjBase):
         self._acknowledged: dict[str, int] = {}
         """The highest committed index that each node has had on disk. Kept across terms and connections."""
         self.reversions: dict[str, str] = {}
-        """For each node whose log reverted to an earlier state, the evidence. Cleared when it is reported."""
+        """The nodes whose log has lost entries, as after a disk restore, each with the evidence. Cleared once
+        reported.
+        """
         super().__init__(**parts)
 
     def replicate(self) -> None:

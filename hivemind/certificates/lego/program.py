@@ -149,6 +149,6 @@ def _prepare_folder(folder: Path, relay: Relay, key_file: int, is_version_5: boo
 
 def _chown_to_lego_user(folder: Path) -> None:
     if os.geteuid() == 0:
-        # Change the folder's owner last, so that nobody else can modify its contents in the meantime.
+        # Change the folder's owner last, so that no other user can modify its contents in the meantime.
         for path in [*folder.rglob("*"), folder]:
             os.lchown(path, USER_ID, USER_ID)

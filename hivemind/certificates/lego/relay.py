@@ -97,7 +97,8 @@ class Relay:
     async def _serve_connection(self, stream: trio.abc.Stream) -> None:
         """Serve one request.
 
-        Broken connections are ignored: lego reports its own, and those of other programs do not matter.
+        Broken connections are ignored: lego reports its own connection errors, and other programs' connections do not
+        matter.
         """
         with trio.move_on_after(_CONNECTION_S), suppress(trio.BrokenResourceError, h11.ProtocolError):
             http, request, body = h11.Connection(h11.SERVER), None, b""

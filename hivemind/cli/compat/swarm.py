@@ -34,7 +34,7 @@ _SWITCHES = (
 )  # fmt: skip
 """The Swarm flags that take no value. All other flags take one."""
 _IGNORED_FLAGS = ("--force", "--quiet", "--with-registry-auth", "-q")
-"""Flags that are dropped, because Hivemind does the same anyway if the command changes anything else."""
+"""Flags that are dropped as redundant: any update that changes the app already behaves as they request."""
 _CONSTRAINTS = ("--constraint", "--constraint-add")
 _CONSTRAINT = re.compile(r"node\.(?:labels\.)?(?P<label>[\w./-]+?)\s*(?P<operator>==|!=)\s*(?P<value>.+)")
 _NODE_LABEL_ALIASES = {"hostname": "node.id", "id": "node.id", "platform.arch": "node.arch"}

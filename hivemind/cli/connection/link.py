@@ -28,7 +28,7 @@ class Link(Struct, frozen=True):
     """The server URLs and the trusted CA with which a command connects to its cluster.
 
     Attributes:
-        servers: the URLs of nodes. All use ``https://`` if `ca` is set.
+        servers: the node URLs. All use ``https://`` if `ca` is set.
         ca: the cluster's CA certificate (PEM). None means plain HTTP, or TLS verified by the system's trust store.
     """
 

@@ -23,10 +23,10 @@ A timeout is needed because a powered-off machine does not refuse connections.
 
 
 def choose_node(link: Link) -> tuple[Link, socket.socket | None]:
-    """Return a link to a reachable node, and an open socket if the check left one.
+    """Return the connection target of a reachable node, and the socket of the check if it is still open.
 
-    The link is `link` itself if its first server accepts a connection. The socket is that connection, and the caller
-    must close it.
+    If the first server of `link` accepts a connection, return `link` unchanged with that connection, which the caller
+    must close.
 
     Raises:
         ServerUnreachable: no node responds.

@@ -115,7 +115,7 @@ class Session(Struct, frozen=True):
         return link, continuity, connection
 
     def _choose_link(self) -> tuple[Link, socket | None]:
-        """Return the link, and the connection to its first server if choosing the link opened one."""
+        """Return the connection target, and the socket to its first server if the reachability check opened one."""
         if self.given_link is not None:
             return self.given_link, None
         credentials = self.credentials

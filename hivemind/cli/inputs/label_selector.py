@@ -20,7 +20,7 @@ def matches_selector(selector: str, label: Callable[[str], str | None]) -> bool:
 
     `label` looks up a label's value by its key. Raises ValueError if the selector is malformed.
     """
-    # Evaluate every term, to catch malformed ones
+    # Evaluate every term, to catch malformed ones.
     held = [_matches_term(term.strip(), label) for term in _COMMA.split(selector)]
     return all(held)
 

@@ -212,7 +212,8 @@ class ListView(Struct, frozen=True):
                 return True
             case "status", _ if value in _DOCKER_STATUSES:
                 return row.get("status") in _DOCKER_STATUSES[value]
-            # Also match `responsible`, as the API does, so that offboarding finds everything that depends on a user.
+            # Also match the `responsible` field, as the API does, so that an admin who removes a user can find every
+            # resource that depends on that user.
             case "owner", _ if _matches_glob(row.get("responsible", []), value):
                 return True
         # As with Docker, filtering by an app's name also finds its containers.

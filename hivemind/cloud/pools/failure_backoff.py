@@ -16,7 +16,7 @@ from consensus.store.state import State
 FIRST_PAUSE_S = 60.0
 MAX_PAUSE_S = 3600.0
 MAX_ATTEMPTS = 5
-"""The maximum number of attempts that create machines which then fail.
+"""The maximum number of attempts in which the provider creates a machine that then fails.
 
 Rejected requests are free and do not count.
 """

@@ -146,7 +146,8 @@ class _PoolPlanner:
     def surplus(self) -> int:
         """The number of machines that may be removed.
 
-        Tasks that wait for other pools can be ignored: if they fitted on these machines, they would already run there.
+        Unplaced tasks that need a machine of another pool are ignored: if they fitted on these machines, they would
+        already run there.
         """
         return 0 if self.lacks or self.joining or self.creates else max(0, self.count - self.row.min)
 

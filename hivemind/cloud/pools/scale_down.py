@@ -88,7 +88,10 @@ def _list_groups(state: State, node_id: str) -> list[VolumeGroup]:
 
 
 def _explain_need(state: State, group: VolumeGroup, leaving: Collection[str]) -> str:
-    """Return why a volume group cannot lose a node, or "" if its copies are current and one can be replaced."""
+    """Return why a volume group (volumes replicated together) cannot lose a node, or "" if it can.
+
+    It can if all its replicas are up to date, and another node is free to take one.
+    """
     name, members = group.volumes[0], (group.writer, *group.mirror_ids)
     is_complete = all(mirror.current for mirror in group.mirrors) and all(_is_ready(state, each) for each in members)
     if not is_complete or group.handover or group.failover or any(each in leaving for each in members):
@@ -113,7 +116,8 @@ def _is_ready(state: State, node_id: str) -> bool:
 def keeps_majority(state: State, voters: Collection[str], leaving: Collection[str]) -> bool:
     """Return whether the ready voters that remain are still a majority.
 
-    A single voter hands over its vote first, so then any other ready node is enough.
+    If the cluster has only one Raft voter, that voter hands over its role before it leaves, so any other ready node is
+    enough.
     """
     stay = [voter for voter in voters if voter not in leaving and _is_ready(state, voter)]
     if len(voters) <= 1:

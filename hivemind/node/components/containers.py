@@ -287,7 +287,7 @@ class ContainerComponents:
         self.volume_watch = VolumeWatch(node_id, fsm, core.proposer, space, caught_up) if core.engine_is_local else None
 
     def list_components(self) -> list[Component]:
-        """Return all of these components except the agent."""
+        """Return the container, volume and backup components, except the agent and the fence controller."""
         return [
             Component("storage-pool", self.pool.run),
             Component("pool-health", self.mirrors.health.run),

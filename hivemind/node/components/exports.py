@@ -107,7 +107,8 @@ class ExportComponents:
     async def _export(self, run: Callable[[], Awaitable[None]]) -> None:
         """Run an exporter once the local state has caught up.
 
-        A starting daemon replays all earlier settings, and the destinations in those must not receive anything.
+        A starting daemon replays the Raft log, including outdated export settings, whose destinations must not receive
+        anything.
         """
         await self._caught_up()
         await run()

@@ -1,4 +1,7 @@
-"""The daemon components that serve Hivemind to other machines, and upgrade this node from another node."""
+"""The daemon components that serve Hivemind's installer to other machines, and upgrade this node.
+
+An upgrade downloads the new version from another node.
+"""
 
 from __future__ import annotations
 

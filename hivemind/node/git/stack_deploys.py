@@ -179,10 +179,10 @@ class StackDeploys:
     async def _end_when_superseded(
         self, run: PipelineRun, progress: Progress, is_superseded: Callable[[], Awaitable[bool]]
     ) -> None:
-        """Wait for a newer run of the pipeline, and then end this run, which is only waiting, as superseded.
+        """Wait until the pipeline has a newer run, and then mark this waiting run as superseded.
 
-        The newer run may be the revert of a broken push. A webhook can arrive after this run has already cloned its
-        commit; such a push brings nothing new and does not end the run.
+        The newer run may be the revert of a broken push. A webhook can arrive after this run has already cloned the
+        pushed commit; such a push brings nothing new and does not end this run.
         """
         index, newer = self._fsm.watch.index, run
         while True:
@@ -258,7 +258,10 @@ def _list_blocking_rollouts(state: State, run: PipelineRun) -> list[str]:
 
 
 def _make_claims(state: State, pipeline: Pipeline, run: PipelineRun) -> run_tokens.RunClaims:
-    """Return the token claims for a run of `pipeline`, which may be outdated by now. Raises `StepFailed`."""
+    """Return the API token claims for a run of `pipeline`. Raises `StepFailed`.
+
+    The `pipeline` row may be outdated, so the owner is looked up in `state`.
+    """
     owner = owners.find_owner(state, "pipeline", pipeline.name)
     if owner is None:
         raise StepFailed(f"the stack's owner was deleted; {advise_adoption(state, pipeline)}")

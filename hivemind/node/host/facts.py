@@ -45,7 +45,7 @@ def gather(config: DaemonConfig, engine: EngineInfo, overlay: OverlayChoice, ver
 
 
 def _find_feature_level(data_dir: Path) -> int:
-    """Return the feature level to report. It stays at the old version's while an upgrade can be rolled back.
+    """Return the feature level to report. While an upgrade can be rolled back, report the old version's level.
 
     The cluster's level rises as soon as all nodes report a higher one, and the old version could no longer run after
     that.

@@ -1,4 +1,4 @@
-"""Monitors that raise alerts about this node, and its metrics.
+"""Monitors that raise alerts about this node, and the registration of its metrics.
 
 backup_target_watch.py  alerts when another cluster writes to the target of one of this cluster's backup schedules
 crashes.py              detects that this node's daemon is in a crash loop, and raises an alert

@@ -32,7 +32,10 @@ log = structlog.get_logger()
 CHECK_INTERVAL_S = 1800.0
 """Interval between checks. It is long because listing two weeks of WAL takes about 40 requests."""
 RECENT_S = 25 * 3600.0
-"""How long a foreign write counts. The alert stays raised as long as the other cluster makes nightly backups."""
+"""How long a write by another cluster keeps the alert raised.
+
+It is over a day, so that the alert stays raised as long as the other cluster makes nightly backups.
+"""
 _AHEAD_S = 3600.0
 """Ignore names dated further than this into the future: a wrong clock says nothing about the time of the write."""
 _LISTING_S = 300.0

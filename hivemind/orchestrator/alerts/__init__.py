@@ -5,6 +5,6 @@ failure_alerts.py         raises and resolves alerts about failing apps, failed 
 image_alerts.py           raises alerts when a vulnerability database update reveals policy violations in running images
 job_alerts.py             raises alerts about scheduled jobs whose runs fail or cannot start
 misplaced_data_alerts.py  raises an alert when a database writes its data outside its volumes
-owner_alerts.py           raises an alert for each automation that has stopped for lack of an authorized owner
+owner_alerts.py           raises an alert for each pipeline or schedule that has stopped for lack of an authorized owner
 reference_alerts.py       raises an alert for each app and job whose spec has an unresolved secret reference
 """

@@ -75,7 +75,7 @@ class Observer:
 def _evaluate(
     state: State, row: FloatingAddress, found: Mapping[str, AddressStatus], holders: list[str]
 ) -> Iterator[tuple[AlertKind, str]]:
-    """Yield (alert kind, message) for an address, with "" if the alert does not apply.
+    """Yield (alert kind, message) for an address. The message is "" if that alert does not apply.
 
     A kind is omitted if the responses are inconclusive.
     """

@@ -50,7 +50,7 @@ Otherwise a crash loop's alert would be resolved and raised again with each rest
 REFRESH_S = 5.0
 """Interval at which active alerts' messages are updated. Saves log entries when replicas fail one by one."""
 RECHECK_S = 0.5
-"""Minimum interval for rechecking the alerts of unchanged apps, which can resolve through time alone."""
+"""Minimum interval for rechecking the alerts of unchanged apps, since time alone can resolve them."""
 _CRASH_LOOP_RESTARTS = 2
 """The number of restarts from which a replica's exit counts as part of a crash loop."""
 _MAX_REASONS = 3
@@ -158,7 +158,7 @@ def _app_problem(state: State, app: App) -> Problem | None:
 def _site_problem(state: State, app: App) -> Problem | None:
     """Return the first persistent error of the app's routes, or None.
 
-    For a pull request preview it is only a warning, because it concerns only the request's author.
+    For a pull request preview the error is only a warning, because it concerns only the pull request's author.
     """
     found = list(list_persistent_problems(state, app.name))
     if not found:
@@ -209,7 +209,7 @@ def _is_steady(state: State, app: App, wall_s: float) -> bool:
 def _data_problem(state: State, app: str) -> Problem | None:
     """Return a problem if replicas had to leave anonymous volumes behind, or None.
 
-    It lasts until a user deletes those volumes or mounts them by name.
+    The problem lasts until a user deletes those volumes or mounts them by name.
     """
     row = state.app_volumes.get(app)
     if row is None or not row.left_behind:

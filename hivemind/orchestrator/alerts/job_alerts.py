@@ -32,7 +32,7 @@ _OVERDUE_ALERT_DELAY_S = 1800.0
 def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
     """Yield the commands that raise, update or resolve the alert about `job`. `wall_s` is Unix time.
 
-    Plan this on the same state as the pruning of runs, and propose it before that.
+    Plan these commands on the same state as the pruning of old runs, and propose them before the pruning.
     """
     if (hold := explain_hold(state, job)) and wall_s >= compute_overdue_s(job):
         headline = f"job {job.name} is overdue"
@@ -78,7 +78,10 @@ def find_failed_attempt(state: State, alert: Alert) -> Task | None:
 
 
 def _find_deciding_run(state: State, job: Job) -> Run | None:
-    """Return the newest run that has succeeded or is failing, or None if there is none or a newer one was pruned."""
+    """Return the job's newest run that has succeeded or is failing.
+
+    Return None if there is no such run, or if a newer run was pruned and so the latest result is unknown.
+    """
     for expected, run in zip(range(job.next_number - 1, 0, -1), reversed(state.list_runs(job.name)), strict=False):
         if run.number != expected:
             return None

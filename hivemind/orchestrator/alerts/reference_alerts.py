@@ -1,7 +1,8 @@
 """Raises an alert for each app and job whose spec has an unresolved secret reference.
 
 Such a workload uses the reference's literal text in place of a secret. The API refuses these specs, but version 0.5.0
-accepted them. They keep running, because only a person can change a password that an application has stored.
+accepted them. Such workloads keep running, because the application may have stored that text as a password, which only
+a person can change.
 """
 
 from __future__ import annotations

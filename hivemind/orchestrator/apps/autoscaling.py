@@ -4,9 +4,9 @@ The rule is that of Kubernetes' horizontal pod autoscaler: choose the replica co
 target, and change nothing within a tolerance. Replicas without a measurement count as idle when scaling up, and as
 exactly on target when scaling down, so that missing data changes nothing.
 
-To smooth the result, the count rises only to the lowest, and falls only to the highest, recommendation within the app's
-stabilisation windows. A new leader has no recommendations yet, so it too waits a whole window before scaling an app
-down.
+To avoid flapping, scaling up uses the lowest recommendation within the app's scale-up window, and scaling down uses the
+highest recommendation within its scale-down window. A new leader has no recommendations yet, so it too waits a whole
+window before scaling an app down.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ DEFAULT_CORES = 1.0
 """The cores that `cpu_target` is a percentage of, if the app requests no CPU."""
 MAX_GROWTH_FACTOR = 2
 MIN_GROWTH_STEP = 4
-"""One step at most doubles the replica count or adds 4, whichever is more (Kubernetes' default policies)."""
+"""The maximum scale-up step: doubling the replica count or adding 4, whichever is more (as in Kubernetes)."""
 _ROUNDING = 1e-6
 
 

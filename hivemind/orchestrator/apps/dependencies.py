@@ -8,6 +8,9 @@ from consensus.store.state import State
 
 
 def map_awaited_apps(state: State) -> dict[tuple[str, int], AwaitsApps]:
-    """Return the apps that unplaced replicas are waiting for, by (app, revision). Others may be placed."""
+    """Return the dependencies that unplaced replicas are waiting for, by (app, revision).
+
+    Replicas of a revision that is not in the result may be placed.
+    """
     revisions = {(task.app, task.revision) for task in map(state.tasks.__getitem__, state.unplaced_task_ids)}
     return {key: AwaitsApps(tuple(awaited)) for key in revisions if (awaited := list_awaited(state, *key))}

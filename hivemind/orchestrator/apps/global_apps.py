@@ -1,8 +1,8 @@
 """Chooses the nodes of global apps, which run one replica on each eligible node, like a DaemonSet.
 
 A node in maintenance or with a NoSchedule taint keeps its replica, but gets no new one. A node loses its replica if it
-is draining, has a NoExecute taint, no longer matches the node affinity, or is lost and no longer awaited. A replica
-that is initializing its data stays until it is ready.
+is draining, has a NoExecute taint, no longer matches the node affinity, or is lost and the cluster has stopped waiting
+for it. A replica that is initializing its data stays until it is ready.
 """
 
 from __future__ import annotations

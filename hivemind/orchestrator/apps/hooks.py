@@ -17,8 +17,8 @@ Advance = tuple[Move, str]
 def after_hook(state: State, deployment: Deployment, name: str, then: Advance) -> Advance | None:
     """Return a deployment's next transition, given the state of the hook `name`.
 
-    That is `then` if the hook has succeeded or does not exist, another transition if it must start or has failed, and
-    None while it runs.
+    Return `then` if the hook has succeeded or does not exist, and None while the hook runs. If the hook must start or
+    has failed, return the transition for that case.
     """
     hooks = deployment.strategy.hooks
     if hooks is None or hooks.named(name) is None or name in deployment.skipped_hooks:

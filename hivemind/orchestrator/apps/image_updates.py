@@ -160,11 +160,11 @@ class ImageCheckSchedule:
         return self._due.next_s
 
     def select_inputs(self) -> dict[str, object]:
-        """Return the tables to watch for new work while nothing is scheduled, as the last `take` saw them."""
+        """Return the state tables to watch while no check is scheduled, as they were at the last call of `take`."""
         return {"image_checks": self._seen.image_checks, "alerts": self._seen.alerts}
 
     def take(self, state: State, wall_s: float) -> list[str]:
-        """Return the apps to process, sorted. Each is returned again until `note` finds that it needs nothing."""
+        """Return the sorted names of the apps that are due. An app stays due until `note` finds no more work for it."""
         before, checks = self._seen, state.image_checks
         names = {*checks.diff(before.image_checks)}
         for key in state.alerts.diff(before.alerts):

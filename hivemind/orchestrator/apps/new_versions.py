@@ -39,7 +39,9 @@ class NewVersionWatch:
         self._waiting: set[str] = set()
         """The apps that had pending new versions when they were last checked."""
         self._held: set[str] = set()
-        """The waiting apps that are blocked by a migration, or by the server of an added database."""
+        """The apps whose redeployment must wait for a running migration, or for the server of a stack's managed
+        database.
+        """
 
     def plan(self, state: State, changed: Iterable[str], wall_s: float) -> list[CreateDeployment]:
         """Return the deployments that are due. `changed` holds the apps that were written since the last call."""

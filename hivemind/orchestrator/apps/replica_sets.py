@@ -1,8 +1,8 @@
 """Computes an app's desired replicas: which slots (replica numbers) it should have, and each slot's revision.
 
-Without a deployment, an app has one set of its own revision. A deployment divides the slots among revisions, and a
-blue-green deployment has a second, complete set beside the first. The revisions of slots are not stored but computed
-from the existing tasks, with the same result on every leader.
+Without a deployment, an app has one set of replicas, all of its current revision. A deployment divides the slots among
+revisions, and a blue-green deployment has a second, complete set beside the first. The revisions of slots are not
+stored but computed from the existing tasks, with the same result on every leader.
 """
 
 from __future__ import annotations
@@ -97,8 +97,9 @@ def _assign_revisions(
 ) -> dict[int, int]:
     """Choose a revision for each slot.
 
-    Slots keep the revision of their tasks, up to its share; the newest revision chooses first. The rest of a share goes
-    to empty slots, then to slots whose tasks do not serve, then to others.
+    `wanted` gives each revision's share of the slots. A slot keeps its tasks' revision while that share lasts, and the
+    newest revision is handled first. The rest of a share goes to empty slots, then to slots whose tasks are not
+    serving, and then to any other slots.
     """
     revisions: dict[int, int] = {}
     left = {share.revision: share.replicas for share in wanted}

@@ -1,8 +1,8 @@
 """Rolling replacement of outdated replicas: those of restarted apps, on draining nodes, or of old revisions.
 
-The replacement gets the same slot (replica number). By default it starts first, and the old replica stops once the new
-one is serving. If no node has capacity for the replacement, the old replica stops if the limits allow one to be
-unavailable. Otherwise it stays, and the pending task says why.
+A replacement gets the old replica's slot (replica number). By default the replacement starts first, and the old replica
+stops once the new one is serving. If no node has capacity for the replacement, the old replica stops if the limits
+allow one to be unavailable. Otherwise the old replica stays, and the pending replacement reports why.
 
 A replacement that must be the only writer of a volume starts after the old replica has ended. The old replica then
 stops only once the replacement is ready to start, so nothing stops if the image or a node is missing. No deployment or
@@ -194,7 +194,7 @@ def _waits_in_cycle(state: State, new: Task, old: Task) -> bool:
 
 
 def _may_serve(state: State, task: Task) -> bool:
-    """Return whether the task is serving or may start to. On an evacuated node, no further task will start to."""
+    """Return whether the task is serving or may become ready. On an evacuated node, only serving tasks count."""
     node = state.nodes.get(task.node_id or "")
     return state.serves(task) if node is not None and node.evacuated else runs(task)
 
@@ -217,7 +217,7 @@ def _replaced(state: State, new: list[Task], limits: Limits) -> bool:
 def _choose_next(
     state: State, app: App, turnover: ReplacementProgress, limits: Limits, to_stop: int
 ) -> tuple[list[Task], list[Task]]:
-    """Return the old tasks to stop, and those to start a replacement for. At most `to_stop` serving tasks stop.
+    """Return the old tasks to stop, and the old tasks that get a replacement now. At most `to_stop` serving tasks stop.
 
     A restart continues only while the replicas that it has replaced are serving, so that a bad start does not affect
     all of them. Drains do not change the app, and deployments have their own checks, so both always continue.

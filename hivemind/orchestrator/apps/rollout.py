@@ -221,11 +221,11 @@ def _explain_unschedulable(state: State, app: App, deployment: Deployment) -> st
 
 
 def _decide_rollback(state: State, app: App, deployment: Deployment, wall_s: float) -> Decision:
-    """Decide the next transition of a rollback, which completes when the old replicas serve and the new are gone.
+    """Decide the next transition of a rollback, which completes when the old replicas serve and the new ones are gone.
 
     After `progress_deadline` without progress, the rollback is forced: new replicas stop even though old ones are not
     serving. After the same time again, it completes without the old replicas that cannot be restored, such as those of
-    a lost node. A serving new replica stays for as long as no node would accept the old one.
+    a lost node. A serving new replica stays for as long as no node would accept the old replica that should replace it.
     """
     strategy, patience_s = deployment.strategy, deployment.strategy.progress_deadline_s
     wanted = [task for task in state.list_app_tasks(app.name) if task.wanted and not state.is_on_standby(task)]

@@ -32,7 +32,10 @@ class Evidence(Struct, frozen=True, kw_only=True):
 
 
 class _PingState(Struct):
-    """Ping results for one node since it came under suspicion. `status` is its status and `boot_id` then."""
+    """Ping results for one node since it came under suspicion.
+
+    `status` holds the node's status and boot id from when the suspicion began.
+    """
 
     status: tuple[NodeStatus, str]
     heard_s: float

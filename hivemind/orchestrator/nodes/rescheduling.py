@@ -1,8 +1,9 @@
 """Reschedules the tasks of lost and removed nodes.
 
 A lost node may merely have a slow daemon, while its containers keep serving. So a running replica gets its replacement
-immediately, but is kept until the replacement has taken over. If the node returns first, `replicas` removes the
-replacement instead. A replica that can run nowhere else is therefore kept for as long as its replacement finds no node.
+immediately, but the old replica is kept until the replacement has taken over. If the node returns first, the
+replacement is removed instead. A replica that can run nowhere else is therefore kept for as long as its replacement
+finds no node.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from hivemind.orchestrator.nodes import mass_loss
 from runtime.supervision.error_boundary import catch_and_report
 
 GRACE_S = 300.0
-"""The default `reschedule_after` for global replicas, and for replicas whose data would stay behind.
+"""The default `reschedule_after` for replicas of global apps, and for replicas whose data is on the lost node.
 
 Kubernetes waits equally long for a node (`default-unreachable-toleration-seconds`).
 """

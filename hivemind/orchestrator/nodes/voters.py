@@ -1,8 +1,9 @@
 """Chooses the Raft voters: 1, 3 or 5 nodes, spread over the `topology.zone` label, one change at a time.
 
-With two nodes only one votes, because two voters would lose quorum when either is lost. An odd number of voters grows
-only if the next odd number can be reached, because an even number needs a larger majority without surviving more
-failures. The exception is improving the spread over zones: there the new voter is added before an old one is removed.
+With two nodes only one votes, because two voters would lose quorum when either is lost. Voters are added only if there
+are enough candidates to reach the next odd number, because an even number needs a larger majority without surviving
+more failures. The exception is improving the spread over zones: there the new voter is added before an old one is
+removed.
 """
 
 from __future__ import annotations
@@ -121,7 +122,10 @@ def may_change(
     evidence: Mapping[str, Evidence],
     config: OrchestratorConfig,
 ) -> bool:
-    """Return whether a change would be due once all nodes have caught up, which must be polled for."""
+    """Return whether a voter change would be due if all nodes had caught up with the log.
+
+    Catching up causes no event, so the caller must poll while this is true.
+    """
     return plan(nodes, self_id, voters, lambda node_id: True, evidence, config) is not None
 
 

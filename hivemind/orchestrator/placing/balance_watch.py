@@ -68,7 +68,7 @@ class BalanceWatch:
         return any(a is not b for a, b in zip(_basis(state), self._basis, strict=True))
 
     def _settled(self, state: State, wall_s: float) -> bool:
-        """Return whether a node has reached `rebalance_settle_s` of readiness since the last search."""
+        """Return whether a node has been ready for `rebalance_settle_s`, and had not been at the last search."""
         return any(self._looked_wall_s < at_s <= wall_s for at_s in self._settle_times_s(state))
 
     def _settle_times_s(self, state: State) -> list[float]:

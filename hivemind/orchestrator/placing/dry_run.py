@@ -100,7 +100,7 @@ def _remove_existing_app(draft: Draft, spec: AppSpec) -> None:
 
 
 def explain_unreschedulable(state: State, node_id: str) -> dict[str, str]:
-    """Return, by app, why replicas could not be rescheduled if this node were lost. Their data is ignored."""
+    """Return, by app, why replicas could not be rescheduled if this node were lost. Volume data is ignored."""
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1))
     draft.put_node(replace(state.nodes[node_id], status=NodeStatus.LOST))
     moving = [task for task in state.list_node_tasks(node_id) if task.wanted and not task.run and not task.bound_to]

@@ -127,7 +127,9 @@ def _place_or_preempt(
 
 
 def _explain_stranded_data(state: State, task: Task, wish: PendingTask, decision: Placement) -> Placement:
-    """If the task is unplaced because its data's node is unavailable, report that instead of the other nodes."""
+    """Return `decision`, with a message about the unavailable node if the task is unplaced because its data is
+    there.
+    """
     if decision.node_id is not None or decision.waits_for is not None or not wish.demand.volumes:
         return decision
     return replace(decision, message=describe_stranded(state, task) or decision.message)
@@ -174,7 +176,7 @@ def _follow_writers(
 
     `writers` maps each waiting task's id to that other task. A task that belongs on its writer's node is assigned there
     now, so that it can prepare its container. Other tasks wait without a node. If a task would fit nowhere even without
-    its writer, its message says so, and the writer is not stopped in vain.
+    its writer, its message says so, so that the writer is not stopped needlessly.
     """
     reserved = dict(snapshot.reserved)
     for writer in {writer.id: writer for writer in writers.values()}.values():

@@ -1,6 +1,6 @@
 """Reconcilers that start and finish runs: jobs, volume backups, pipelines and pull request previews.
 
-backups.py             starts scheduled volume backups, retries failed ones, and fails those whose node is lost
+backups.py             starts scheduled volume backups, retries failed ones, and fails backups whose node is lost
 jobs.py                starts the scheduled runs of jobs, raises their alerts, and prunes the oldest finished runs
 pipeline_schedules.py  starts the runs of CI/CD pipelines that have a cron schedule
 pipelines.py           assigns CI/CD pipeline runs to nodes, and ends a run once its deployment has ended

@@ -1,4 +1,4 @@
-"""Starts scheduled volume backups, retries failed ones, and fails those whose node is lost.
+"""Starts scheduled volume backups, retries failed ones, and fails running backups whose node is lost.
 
 If several scheduled times passed while there was no leader, only one backup is made. A backup waits while another
 schedule is backing up the same volume, while the volume's node is unreachable, or while a conflicting operation is in

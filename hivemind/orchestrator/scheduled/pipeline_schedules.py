@@ -15,7 +15,10 @@ from runtime.supervision.error_boundary import UnitErrorBoundary, catch_and_repo
 
 _NEVER = float("inf")
 _RECENT_S = 60.0
-"""Runs younger than this do not count as having run for a due time: they may be late runs of the previous one."""
+"""Minimum age at which an existing run counts as the run for a due time.
+
+A younger run may be a late run for the previous due time.
+"""
 
 
 class PipelineSchedules:
@@ -61,6 +64,6 @@ class PipelineSchedules:
 
 
 def _has_run(state: State, name: str, due_s: float, wall_s: float) -> bool:
-    """Return whether the run for `due_s` already started, before a slow clock caused the schedule's rewind."""
+    """Return whether the run for `due_s` has already started, as happens if a wrong clock rewound the schedule."""
     runs = (state.pipeline_runs[key] for key in state.find(lookups.RUNS_BY_PIPELINE, name))
     return any(run.reason == "schedule" and due_s <= run.created_at_s < wall_s - _RECENT_S for run in runs)

@@ -104,7 +104,9 @@ def _timeout_at_s(state: State, run: PipelineRun) -> float:
 
 
 def _give_up_at_s(state: State, run: PipelineRun) -> float:
-    """Return when to fail a run that no node can execute. It waits indefinitely for maintenance and drains."""
+    """Return when to fail a run that no node can execute. A run waits indefinitely for nodes that are only in
+    maintenance or draining.
+    """
     docker = docker_nodes(state, run.namespace)
     if any(node.status is NodeStatus.READY and node.obstacle is None for node in docker):
         return _NEVER
@@ -125,8 +127,8 @@ def _is_preview(state: State, run: PipelineRun) -> bool:
 def _choose_node(state: State, run: PipelineRun, busy: Counter[str], previewing: set[str]) -> str:
     """Choose the node with the pipeline's cache, or else the one with the fewest runs. Return "" if all are busy.
 
-    `previewing` holds the nodes that are running a pull request preview. They get no second one, so that production
-    runs need not wait.
+    `previewing` holds the nodes that are running a pull request preview. Those nodes get no second preview run, so that
+    production runs need not wait.
     """
     closed = previewing if _is_preview(state, run) else set()
     builders = choose_builders(docker_nodes(state, run.namespace))

@@ -1,6 +1,6 @@
 """Schedules backup verification, which reads back a volume's newest backup according to `verify_schedule`.
 
-It also fails the verifications whose node is lost.
+This module also fails the verifications whose node is lost.
 """
 
 from __future__ import annotations

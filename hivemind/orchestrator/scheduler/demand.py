@@ -25,7 +25,7 @@ from consensus.store.state import State
 
 
 class Guard(Struct, frozen=True):
-    """A network restriction (guard) that keeps a task off nodes without the overlay network to enforce it.
+    """A network restriction on a task, which keeps it off nodes that lack the overlay network to enforce it.
 
     Attributes:
         name: a description of the restriction, for messages.
@@ -62,8 +62,8 @@ class PoolNeed(Struct, frozen=True):
 def find_pool_need(state: State, volumes: Collection[str], coming: Collection[str] = ()) -> PoolNeed | None:
     """Return the storage pool requirement (`Demand.pool`) of a task that mounts `volumes`, if any.
 
-    `coming` are the volumes among them that have yet to be created in a pool. A node that already has the data is never
-    rejected, and cluster-wide defaults never exclude a node.
+    `coming` lists the task's volumes that do not exist yet and will be created in a pool. A node that already has the
+    data is never rejected, and cluster-wide defaults never exclude a node.
     """
     policies = (state.volume_policies.get(name) for name in sorted(volumes))
     new = [each.volume for each in policies if each and each.needs_pool and state.volumes[each.volume].node_id is None]
@@ -88,7 +88,7 @@ class Demand(Struct, frozen=True):
 
     Attributes:
         cpu: requested cores.
-        cpu_limit: the limit in cores; 0 for none. `memory_limit_bytes` likewise.
+        cpu_limit: the CPU limit in cores. For this field and `memory_limit_bytes`, 0 means no limit.
         node_affinity: the node affinity expression, as the user wrote it.
         volumes: the named local volumes that the task mounts.
         service_affinity: the service affinity expression, as the user wrote it.
@@ -108,7 +108,8 @@ class Demand(Struct, frozen=True):
             run on such a node.
         restricted: whether networks, its tenant or a policy restrict the task's traffic, so that broken firewall rules
             would expose it.
-        confined_to: the namespace that a node with the process engine must trust; "" if no trust is required.
+        confined_to: the namespace that must be listed in a node's trust label if the node uses the process engine; ""
+            if no label is required.
         pool: the storage pool requirement; None if no node is excluded for lacking a pool.
     """
 
@@ -160,8 +161,9 @@ class Demand(Struct, frozen=True):
         """Build the demand of a task with `spec`.
 
         Args:
-            architecture: the image's, if a node found that it cannot run the image; this overrides the registry's data.
-            taken_ports: the ports that another program occupies on any node; other ports exclude no node.
+            architecture: the image's CPU architecture as reported by a node that could not run it, or "". It overrides
+                the registry's data.
+            taken_ports: the ports that another program occupies on any node. Only these ports can exclude a node.
         """
         resources = spec.all_resources
         return cls(

@@ -90,7 +90,7 @@ class Untainted:
 
 
 class BelongsTo:
-    """Rejects nodes dedicated to other tenants, and all shared nodes if the task's tenant has dedicated ones."""
+    """Rejects nodes dedicated to other tenants, and all shared nodes if the task's tenant has dedicated nodes."""
 
     def __init__(self, tenant: str) -> None:
         self._tenant = tenant

@@ -1,7 +1,7 @@
 """Node scoring for the scheduler: ranks the nodes that can run a task. The highest score wins.
 
 Scores decide only among the nodes with the fewest replicas of the task's app. A node's booked share is the fraction of
-its capacity that tasks have reserved. The score is a weighted sum:
+its capacity that tasks have reserved. Its busy share is its measured usage. The score is a weighted sum:
 
     load           weight_load · (1 − busy)
     network        weight_network · how near the apps of the service affinity are
@@ -10,8 +10,8 @@ its capacity that tasks have reserved. The score is a weighted sum:
     strategy       weight_strategy · the strategy's value for the node's booked share
 
 With WorstFit, busy is the larger of the measured and the booked share, because tasks often begin to use what they
-requested some time after their start. The other strategies value the booked share themselves, so there busy is only
-the measured share.
+requested some time after their start. The other strategies already account for the booked share in the strategy term,
+so with them busy is only the measured share.
 """
 
 from __future__ import annotations

@@ -67,8 +67,8 @@ class Snapshot(Struct, frozen=True, kw_only=True):
             tasks.
         spread: replica counts by `PendingTask.spread_key` and then node id, excluding replicas that will be replaced.
         pinned: the nodes that hold each local volume's data.
-        companions: for each local volume without data, the volumes that apps mount together with it. It should be
-            placed on their nodes.
+        companions: for each local volume without data, the volumes that apps mount together with it. The new volume
+            should be placed on the nodes of those volumes.
         affinities: how well the nodes match each service affinity, keyed by the affinity's text.
         busy: each node's utilization as reported by gossip, by node id.
         bound_ports: the ports bound by host-network tasks, by node id. Lists only nodes that have such ports, and only

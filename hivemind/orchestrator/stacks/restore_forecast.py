@@ -1,4 +1,4 @@
-"""Predicts whether and where a restored stack could start, before the serving stack is stopped for it."""
+"""Predicts whether and where a stack restored from a backup could start, before the running stack is stopped."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Forecast(Struct, frozen=True):
     """The predicted result of a restore: where its volumes go, and whether the stack could then start.
 
     Attributes:
-        obstacle: why the stack must keep serving for now, or "" if it may stop.
+        obstacle: why the restored stack could not start, so that the running one must not be stopped yet; or "".
         pulls: (node id, image) pairs that must be pulled before the stack stops. Empty if nothing is serving.
     """
 
@@ -82,7 +82,7 @@ def _list_pulls(state: State, row: Restore, starts: Sequence[SimulatedStart]) ->
 
 
 def _is_unplaced(state: State, stack: str, name: str) -> bool:
-    """Return whether the service finds no node now either, so that the restore makes nothing worse."""
+    """Return whether the service is already unschedulable before the restore, which therefore makes nothing worse."""
     app = find_row(state, "apps", stack, name)
     tasks = [] if app is None else state.list_app_tasks(app.name)
     return bool(tasks) and not any(task.node_id for task in tasks)

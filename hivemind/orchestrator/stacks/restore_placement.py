@@ -125,7 +125,7 @@ def simulate_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...
 
 
 def _sort_by_needs(specs: Iterable[AppSpec]) -> list[AppSpec]:
-    """Sort constrained apps first, so that an app that runs anywhere does not choose their volumes' node."""
+    """Sort apps with placement constraints first, so that they decide the node of any volumes that they share."""
     return sorted(specs, key=lambda spec: not (spec.node_affinity or spec.device_needs or spec.host_paths))
 
 
@@ -180,7 +180,7 @@ def _find_home(state: State, row: Restore, group: frozenset[str]) -> tuple[str, 
 
 
 def _make_draft(state: State, row: Restore, wanted: StackContents, nodes: dict[frozenset[str], str]) -> Draft:
-    """Return a draft of the state after the restore's swap, without the stack's replicas.
+    """Return a scratch copy of the state as it will be once the data is restored, without the stack's replicas.
 
     `nodes` has "" for a volume group that has no node yet.
     """
@@ -213,7 +213,10 @@ def _schedule(
     nodes: dict[frozenset[str], str],
     homes: dict[frozenset[str], tuple[str, str]],
 ) -> None:
-    """Fill in `nodes` by simulating the apps' deploys one by one. Data leaves its current node only if it must."""
+    """Fill in `nodes`, the node of each volume group, by simulating the apps' deploys one by one.
+
+    Data leaves its current node only if the apps cannot run there.
+    """
     for spec in _sort_by_needs(specs):
         slots = [names for _, names in _list_slots(wanted, spec) if names]
         own = [group for group in nodes if not nodes[group] and any(group & names for names in slots)]
@@ -240,7 +243,10 @@ def _bind(draft: Draft, stack: str, group: frozenset[str], node_id: str) -> None
 
 
 def _strip(spec: AppSpec, replicas: int) -> AppSpec:
-    """Return the spec without references that do not exist before the swap and do not affect its placement."""
+    """Return the spec without secrets, configs, routes and dependencies, for simulating its placement.
+
+    They do not affect placement, and may not exist until the restore has installed them.
+    """
     spec = replace(spec, replicas=replicas, autoscale=None, secrets=[], configs=[], routes=[], depends_on=[])
     return spec.map_side_containers(lambda side: replace(side, secrets=[], configs=[]))
 

@@ -29,7 +29,7 @@ STOP_LIMIT_S = 900.0
 CLOSED_LIMIT_S = 120.0
 """Time after which the stack's domains reopen even if a service is still starting.
 
-The service may need them itself, for example for single sign-on.
+The service may need those domains in order to start, for example for single sign-on.
 """
 
 

@@ -32,7 +32,8 @@ from consensus.store.tables import list_keys
 
 MAX_FAILURES, MAX_REPLICAS = 5, 3
 ADOPTION_MIN_UPTIME_S = 1.0
-"""How long a service without checks or ports must run before it takes over from an adopted Compose project.
+"""How long a service without checks or ports must run before it takes over from the Compose project that its stack
+replaces.
 
 The site is down during this time.
 """
@@ -85,7 +86,7 @@ def decide(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Deci
 
 
 def _awaits_failed(state: State, row: StackDeploy, service: ServiceProgress, failed: Sequence[ServiceProgress]) -> bool:
-    """Return whether a service is waiting for a failed one. Without a rollout, no deadline would end that wait."""
+    """Return whether a service is waiting for a failed dependency, with no rollout deadline to end the wait."""
     app = find_row(state, "apps", row.stack, service.name) if failed and service.kind == "app" else None
     if app is None or app.rollout or service.due_at_s < math.inf:
         return False
@@ -122,7 +123,7 @@ def _decide_adoption(state: State, row: StackDeploy, adoption: Adoption, now_s: 
 def _find_up_at_s(state: State, row: StackDeploy, service: ServiceProgress) -> float:
     """Return when a service counts as up, as for ``docker compose up --wait``.
 
-    It is monitored for longer after the switch.
+    The service is monitored for longer once it has taken over from the Compose project.
     """
     if service.state == "ready":
         return 0.0

@@ -8,7 +8,7 @@ groups.py     forms the groups, chooses their mirrors, and decides whether they 
 handovers.py  plans moves for drains and into the storage pool, and cancels moves that cannot finish
 leases.py     tracks the writer leases granted in one Raft term
 failover.py   decides when a lost writer is replaced, and by which mirror
-durable_alerts.py  alerts when no mirror confirms the writes behind durable responses
+durable_alerts.py  alerts when an app's responses should wait for replication, but no mirror is in sync
 controller.py  runs the modules above while this node is the leader, and grants leases
 growth.py     adds a volume's first mirror once the cluster is large enough
 """

@@ -1,4 +1,4 @@
-"""Per-namespace alerts for durable responses that have no in-sync mirror.
+"""Alerts about namespaces whose apps use durable responses while no mirror of their volumes is in sync.
 
 With durable responses, an app's response is held back until a mirror (a volume replica on another node) has confirmed
 the app's writes.
@@ -39,7 +39,7 @@ def list_unconfirmed(state: State) -> Iterator[tuple[str, Problem]]:
 
 
 def has_single_reachable_copy(state: State, namespace: str) -> bool:
-    """Return whether a volume group behind the namespace's durable responses has only one reachable copy.
+    """Return whether any volume group that the namespace's durable responses wait for has only one reachable copy.
 
     If so, the namespace already has this module's alert, or will get it when the failover ends.
     """

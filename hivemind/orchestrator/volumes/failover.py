@@ -28,9 +28,10 @@ _CLOCK_SLACK_S = 60.0
 
 
 class PromotionChoice(Struct, frozen=True):
-    """The mirror chosen for promotion, with its replication rounds and snapshots by volume.
+    """The mirror chosen to become the writer, with the replication round and snapshot that it has of each volume.
 
-    `promised_s` has the same meaning as in `MirrorStatus`.
+    `promised_s` is how many seconds remain of the lease that this mirror itself granted to the old writer (see
+    `MirrorStatus`).
     """
 
     promotion: Promotion

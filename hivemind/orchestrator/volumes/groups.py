@@ -52,8 +52,8 @@ class Plan(Struct, kw_only=True):
     """The commands that the leader should propose for volume groups, and the shortages to alert on.
 
     Attributes:
-        shortages: why a group has fewer copies than desired, keyed by the volume that names the group. A single entry
-            covers all groups of a namespace whose mirrors are down.
+        shortages: why a group has fewer copies than desired, keyed by the name of a volume that represents the group. A
+            single entry covers all groups of a namespace whose mirrors are down.
         due_at_s: when to plan again even if nothing changes, in Unix seconds.
     """
 
@@ -138,7 +138,7 @@ class _Planner:
         self._load = Counter(node_id for group in state.volume_groups.values() for node_id in group.mirror_ids)
         self._seen: set[str] = set()
         self._outages: defaultdict[str, dict[str, list[str]]] = defaultdict(dict)
-        """The mirrors that are down, by namespace and then by the volume that names the group."""
+        """The mirrors that are down, by namespace and then by the name of a volume that represents the group."""
         self.plan = Plan()
 
     def plan_companions(self, volume: str) -> None:

@@ -1,7 +1,8 @@
 """Plans handovers: controlled moves of a volume group, with its apps, to a new writer node.
 
-A handover starts when the writer is drained, when it lacks capacity after a failover, or to move volumes into the
-node's storage pool. Handovers that cannot finish are cancelled.
+The writer is the node that has the group's live data. A handover starts when the writer is drained, when the writer
+lacks capacity after a failover, or to move volumes into the node's storage pool. Handovers that cannot finish are
+cancelled.
 """
 
 from __future__ import annotations

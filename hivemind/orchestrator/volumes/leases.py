@@ -69,7 +69,7 @@ class Leases:
     def compute_end_s(self, group: VolumeGroup) -> float:
         """Return when the writer's lease expires unless renewed.
 
-        If the fence is armed, its traffic is blocked by then.
+        If fencing is active for the group, the traffic of the writer's containers is blocked by then.
         """
         return max(self._find_last_s(group), self._began_s) + group.lease_s * CLOCK_RATIO
 

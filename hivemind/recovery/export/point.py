@@ -55,10 +55,11 @@ class Point(ABC):
         doubt: why this point should not be chosen by default, or "".
         is_automatic: whether it may be chosen by default or by time. If not, only its ID or kind selects it.
         describe_alternatives: describes the points of other clusters that a selection by time could also have meant.
-        warn_of_absent: returns warnings if a newer point, up to the given time, has no manifest.
+        warn_of_absent: returns warnings about newer recovery points, up to the given time, whose manifest is missing.
         newer_commits: a note about archived database commits that this point does not include, or "".
         salvages: whether to skip damaged files, if the format allows it.
-        damaged_files: has the paths of the damaged files found so far as its keys. Only a stack's point has any.
+        damaged_files: the paths of the damaged files found so far, as keys. It is always empty except for a stack's
+            recovery point.
     """
 
     summary: Summary

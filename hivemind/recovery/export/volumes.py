@@ -146,7 +146,7 @@ class FilesPoint(_StoredPoint):
     async def unpack(self, directory: Path) -> list[str]:
         """Unpack into an empty directory, dropping devices, set-ID bits and privileged attributes.
 
-        Return any notes.
+        Returns a note for the user if anything was dropped.
         """
         disarmed = 0
 

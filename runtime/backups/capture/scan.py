@@ -26,8 +26,10 @@ _DATABASE_NAMES = re.compile(
     r"pg_control|ibdata1|aria_log_control|WiredTiger\.wt|data\.mdb|MANIFEST-[0-9]{6}|appendonly\.aof.*|master\.mdf"
     r"|segments_[0-9a-z]{1,4}|format_version\.txt|.*\.(mv\.db|duckdb|sqlite3?)"
 )
-"""File names that indicate PostgreSQL, MySQL, MariaDB, MongoDB, LMDB, LevelDB, RocksDB, Redis, SQL Server, Lucene,
-ClickHouse, H2 or DuckDB.
+"""File names that indicate a database.
+
+They cover PostgreSQL, MySQL, MariaDB, MongoDB, LMDB, LevelDB, RocksDB, Redis, SQL Server, Lucene, ClickHouse, H2,
+DuckDB and SQLite.
 """
 _SQLITE_MAGIC = b"SQLite format 3\0"
 _BOLT_MAGIC = b"\xed\xda\x0c\xed"

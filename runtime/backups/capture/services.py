@@ -28,7 +28,10 @@ class Step(Struct, frozen=True, kw_only=True):
 
 
 class Opening(Step, frozen=True, kw_only=True):
-    """The first step. Volumes outside the storage pool are uploaded while their containers run, unless `dumped`.
+    """The request for a backup's first step.
+
+    Volumes outside the storage pool are uploaded now, while their containers run, except for those in `dumped`, which
+    are backed up as database dumps.
 
     With `is_full`, no data from earlier recovery points is reused without reading it. `excludes` holds the exclude
     patterns by volume.
@@ -75,8 +78,9 @@ PREPARE = Service("capture.prepare", Step, NOTHING, _LONG_S, VOLUME_ERRORS)
 """Does the slow preparation before any node freezes its containers."""
 FREEZE = Service("capture.freeze", Freezing, NOTHING, _LONG_S, VOLUME_ERRORS)
 CAPTURE = Service("capture.capture", Step, str, _LONG_S, VOLUME_ERRORS)
-"""Captures the volumes and thaws the containers. Returns why they were not captured at one instant, or "" if they
-were.
+"""Captures the volumes and thaws the containers.
+
+Returns why the volumes were not captured at one instant, or "" if they were.
 """
 DUMP = Service("capture.dump", Dumping, NOTHING, _LONG_S, VOLUME_ERRORS)
 READ_LIVE = Service("capture.read_live", Step, NOTHING, _LONG_S, VOLUME_ERRORS)

@@ -58,7 +58,7 @@ class CaptureDeps(Struct, frozen=True, kw_only=True):
     Attributes:
         scratch: a directory on disk for the changes that are read during a freeze.
         find_witness: returns the snapshot observer for a volume whose database archives its WAL to the repository.
-        ordinary_files: `Scan.ordinary` of the most recently scanned volumes.
+        ordinary_files: for each recently scanned volume, the files known not to be databases (`Scan.ordinary`).
     """
 
     node_id: str
@@ -78,9 +78,9 @@ class _Volume:
     """The capture state of one volume or host path.
 
     Attributes:
-        sources: the engine's names for the mounts through which containers can change it.
+        sources: the engine's names for the mounts through which containers can change the data.
         snapshots: for a pooled volume, the directory for its snapshots.
-        is_quiet: whether it is unchanged since it was uploaded.
+        is_quiet: whether the data is unchanged since it was uploaded.
     """
 
     name: str
@@ -148,8 +148,8 @@ class Session:
                 self._volumes[name] = await self._open_host_path(name, step.excludes.get(name, ()))
                 continue
             self._volumes[name] = await self._open_volume(name, step.excludes.get(name, ()))
-            # Read the sync baseline before the files: a baseline newer than the files would hide edits from the next
-            # deploy.
+            # Read the project folder's baseline (the record of the last deployed files) before the files themselves: a
+            # baseline newer than the files would hide edits from the next deploy.
             if (base := await self._deps.data.read_sync_base(name)) is not None and len(base) <= MAX_OBJECT_BYTES:
                 stored = await self._deps.repositories.open().write_record(step.stack, step.point, "sync", base)
                 self._volumes[name].sync_base = stored

@@ -1,8 +1,9 @@
 """Decides which cluster's backups a command refers to when it selects a recovery point by time.
 
-A repository can hold the backups of several clusters, because each disaster recovery creates a new one. In its own
-repository, a cluster uses its own history. Anywhere else, a command uses the histories of the current clusters
-(`incarnations.list_current`). If the user could have meant another cluster, the command says so.
+A repository can hold the backups of several clusters, because each disaster recovery creates a new one. A cluster that
+reads its own repository uses its own backups and its ancestors'. For any other repository, a command uses the backups
+of the clusters that no restore has replaced (`incarnations.list_current`). If the user could have meant another
+cluster, the command says so.
 """
 
 from __future__ import annotations
@@ -26,7 +27,9 @@ class ClusterChoice(Struct, frozen=True):
     own: Incarnation | None = None
 
     def select(self, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
-        """Return the recovery points of one stack that a time may select, or all of them if that would leave none."""
+        """Return the stack's recovery points that belong to the chosen cluster's history, or all of them if none
+        does.
+        """
         if self.own is not None and (history := self._select_history(self.own, points)):
             return history
         known = {each.lineage.id for each in self.found}

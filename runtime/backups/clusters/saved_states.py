@@ -209,8 +209,8 @@ async def check_newest(repository: Repository) -> None:
 def select_expired(times_s: Sequence[float], points_s: Collection[float]) -> list[float]:
     """Return the times of the states to delete. `times_s` is ordered last written first.
 
-    The latest states are kept, plus one for each recent hour. So is the state that was current at each recovery point,
-    which makes the states follow the backup policy's retention. The current time is not used.
+    The latest states are kept, plus one for each recent hour. The state that was current at each recovery point is kept
+    too, which makes the states follow the backup policy's retention. The current time is not used.
     """
     hourly: dict[float, float] = {}
     for at_s in times_s:

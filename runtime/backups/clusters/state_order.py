@@ -1,4 +1,4 @@
-"""Infers the order in which cluster states were saved to a backup repository, if it was not recorded."""
+"""Infers the order in which cluster states were saved to a backup repository, if that order was not recorded."""
 
 from __future__ import annotations
 

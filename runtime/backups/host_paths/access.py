@@ -139,7 +139,10 @@ def _list_written(state: State) -> Iterator[str]:
 
 
 def _resolve_all(paths: Iterable[str]) -> dict[str, str]:
-    """Map each path to its real path, omitting ``/``: a container that can write there gains nothing from a symlink."""
+    """Map each path to its real path, with symlinks resolved.
+
+    Paths that resolve to ``/`` are omitted, because a container that can write there gains nothing from a symlink.
+    """
     return {path: real for path in paths if "\0" not in path and (real := os.path.realpath(path)) != "/"}
 
 

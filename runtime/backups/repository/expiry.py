@@ -105,7 +105,9 @@ async def expire_unlisted(folders: StackFolders, key: str) -> None:
 
 
 class StackPrune:
-    """One prune of a stack's backups. The arguments are as for `Repository.prune`. Methods raise StoreError."""
+    """Deletes a stack's expired backups and their unused data. The arguments are as for `Repository.prune`. Methods
+    raise StoreError.
+    """
 
     def __init__(self, folders: StackFolders, last: LastCheck, before_s: float, *, resumes: bool) -> None:
         self._folders, self._last, self._before_s, self._resumes = folders, last, before_s, resumes
@@ -220,7 +222,8 @@ class StackPrune:
         pruner = await self._open_pruner()
         await pruner.prune(self._points, is_released, self._is_resumable, _hold_for(orphans))
         last.record_walk(now_s, (each.id for each in self._points if pruner.is_whole), pruner.pack_sizes)
-        # One tombstone is enough for a later prune to delete the packs that had to stay.
+        # Keep one tombstone (deletion marker), which is enough to make a later prune delete the packs that could not be
+        # deleted now.
         last.collected_s, last.deferred = now_s, set(sorted(expired)[-1:] if orphans or pruner.blocker else ())
         return last.deferred | {run + FAILED for run in failed if self._is_resumable(run)}
 

@@ -31,9 +31,15 @@ from runtime.volumes.thread_streams import iterate_in_thread, open_chunks, produ
 Progress = Callable[[int], object]
 """A callback that is called in a worker thread with the number of file bytes processed since the last call."""
 MAX_REUSED_SOURCES = 10
-"""The maximum number of earlier sources that a backup refers to. A restore needs about 4 MiB of memory for each."""
+"""The maximum number of earlier backups' block objects (sources) that a backup refers to.
+
+A restore needs about 4 MiB of memory for each.
+"""
 _SMALL_DISK_BYTES = 64 << 30
-"""Less than half of what fits in an S3 object with the smallest parts."""
+"""The disk usage below which a backup's size need not be measured.
+
+This is less than half of what fits in an S3 object with the smallest multipart upload parts.
+"""
 
 
 def name_object(point_id: str, kind: str) -> str:
@@ -51,7 +57,7 @@ def check_objects(store: SealedStore, needed: Mapping[str, int], sizes: Mapping[
 
 
 def choose_reused(sources: Iterable[BlockSource]) -> list[BlockSource]:
-    """Return the sources that the next backup may refer to."""
+    """Return the block objects of earlier backups that the next backup may refer to instead of uploading again."""
     kept = sorted((each for each in sources if 2 * each.used_bytes >= each.size_bytes), key=lambda s: -s.used_bytes)
     merged_bytes = 0
     # Sources of similar size are merged together, so that a block is uploaded only a few times in its life.

@@ -302,7 +302,7 @@ class ImageBlobs:
         raise ObjectLost(f"image blob {digest} in {self._repository.location} is missing or damaged")
 
     async def list_damaged(self, digest: str) -> list[str]:
-        """Return the locations of a blob's missing or damaged objects. Empty if any incarnation has it intact."""
+        """Return the locations of a blob's missing or damaged objects. Empty if an intact copy exists."""
         try:
             await self.measure(digest)
         except RepositoryDamaged:

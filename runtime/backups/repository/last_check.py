@@ -13,10 +13,12 @@ from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, ResticStore
 
 SMALL_COST = 10_000
-"""The number of files up to which a walk is cheap enough to run after every backup."""
+"""The number of files up to which a full integrity check is cheap enough to run after every backup."""
 _POINT_COST = 500
 _INTERVAL_S = 22 * 3600.0
-"""Less than a day, so that every daily backup qualifies, even across a daylight saving change."""
+"""The interval between full checks. It is less than a day, so that every daily backup gets one, even across a daylight
+saving change.
+"""
 
 
 def is_due(last_s: float, now_s: float, points: Iterable[RecoveryPoint]) -> bool:
@@ -36,10 +38,11 @@ class LastCheck:
 
     Attributes:
         walked_s, whole, packs: when the trees were last walked, the IDs of the points that had all their blobs, and the
-            size of each pack. A new point is added to `whole`, since its backup has already checked that.
-        read_s, intact: when the small objects were last read, and the result for each corrupt or marked one.
-        collected_s, deferred: when unused packs were last deleted, and the tombstones that are waiting for the next
-            time.
+            size of each pack. A new point is added to `whole`, since its backup has already checked its blobs.
+        read_s, intact: when the small metadata objects were last read, and whether each corrupt or formerly corrupt
+            object was readable then.
+        collected_s, deferred: when unused packs were last deleted, and the deletion markers (tombstones) whose packs
+            have not been deleted yet.
     """
 
     walked_s: float = -math.inf
@@ -54,7 +57,7 @@ class LastCheck:
         self.walked_s, self.whole, self.packs = at_s, set(whole), dict(packs)
 
     async def detect_changes(self, store: ResticStore) -> bool:
-        """Return whether the listings suggest damage, and if so, invalidate the last walk. Raises StoreError."""
+        """Return whether the listings suggest damage, and if so, discard the cached result. Raises StoreError."""
         indexes, marks, packs = [await store.list_sizes(folder) for folder in (INDEX, MARKS, DATA)]
         # Each pack has its own index file.
         has_changed = bool(marks) or len(indexes) != len(packs) or not self.packs.items() <= packs.items()

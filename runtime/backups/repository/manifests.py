@@ -130,7 +130,7 @@ class Manifests:
     async def set_pinned(self, point: RecoveryPoint, *, is_pinned: bool) -> None:
         """Pin or unpin a recovery point. Raises NoSuchPoint if a concurrent prune deleted it first.
 
-        A slower prune finds the pin in `remove_unpinned`.
+        A prune that has not finished yet notices the pin in `remove_unpinned`, and keeps the point.
         """
         has_changed = await self.write_marker(name := name_manifest(point), is_pinned=is_pinned)
         if name not in await self._store.list_sizes():

@@ -1,4 +1,6 @@
-"""The marker objects that pin a recovery point against deletion, or unpin it. They are stored by its manifest.
+"""Marker objects that pin a recovery point (stack backup) against deletion, or unpin it.
+
+The markers are stored next to the point's manifest.
 
 Each change adds a marker with the next number, and the highest number wins. Both actions therefore work with
 credentials that can neither delete nor overwrite.

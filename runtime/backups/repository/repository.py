@@ -166,7 +166,7 @@ class Repository:
         try:
             await key_file.read_key_file(self.location)
         except (NoRepository, RepositoryDamaged, ObjectUnreadable):
-            # A manifest that the key decrypts proves that this is the right place.
+            # If the key decrypts a manifest, this location is the right repository.
             if not (await self._list(None, None, reread=True)).points:
                 raise
         else:
@@ -277,7 +277,8 @@ class Repository:
                 blobs = await stack.enter_async_context(open_blobs(store, self._scratch))
             await blobs.adopt(point_id)
             await blobs.mark_truncated()
-            # The walk does not read the earlier trees of a directory that has moved, or whose parent is damaged.
+            # Tree packs are always verified before reuse, because the directory walk does not read the earlier trees of
+            # a directory that has moved, or whose parent is damaged.
             blobs.doubtful = {each for each in blobs.index.list_packs() if is_doubtful or each.is_tree}
             yield blobs
 
@@ -327,7 +328,7 @@ class Repository:
         if known := next((each for each in earlier if each.id == point.id), None):
             return known
         stored = await self.write_record(point.name, point.id, "contents", contents)
-        # The run number preserves the order even if earlier manifests are missing.
+        # The backup run's number preserves the order even if earlier manifests are missing.
         sequence = max(point.number, 1 + max((each.sequence for each in earlier), default=0))
         point = replace(point, contents=stored, sequence=sequence)
         check_objects(store, point.objects, await store.list_sizes())
@@ -585,7 +586,7 @@ class Repository:
             await folders.write_tombstones({run + FAILED for run in set(failed) - found.listing.ids} - found.tombstones)
 
     async def expect_point(self, name: str, point_id: str) -> None:
-        """Record a point that the cluster remembers as an orphan, if its stack has packs but no manifest at all.
+        """Mark a remembered recovery point as an orphan, if its stack has pack files but no manifest at all.
 
         In an unfinished copy of the repository, there may be no other sign that those packs are in use.
         """
@@ -676,7 +677,7 @@ def open_repository(
 ) -> Repository:
     """Create a repository handle without contacting the store. Raises StoreError.
 
-    `resolve` checks the address of a target that is restricted (`guarded`).
+    `resolve` resolves and checks the address of an S3 target that must not point at a cluster node (`guarded`).
     """
     target = access.target
     sealed, is_guarded = (target.secret_key_sealed, target.guarded) if isinstance(target, S3Target) else (None, False)

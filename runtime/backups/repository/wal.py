@@ -18,7 +18,10 @@ from runtime.volumes.backups.names import BackupName
 
 WAL = "wal"
 WINDOW_S = 7 * 86400.0
-"""Older points do not count as base backups. Otherwise the oldest monthly point would retain all WAL since then."""
+"""The maximum age of a recovery point that counts as a base backup.
+
+Without this limit, the oldest monthly point would retain all WAL written since then.
+"""
 _MIN_BASES = 2
 
 

@@ -140,9 +140,9 @@ class Fetcher:
             tally.until_s = replay.chain.until_ms / 1000
 
     def _claim_space(self, copy: VolumeState, size_bytes: int, tally: FetchProgress) -> None:
-        """Reserve disk space, refusing data that would fill the disk of running apps.
+        """Reserve disk space, or raise VolumeStorageFull if the data would fill the disk that running apps use.
 
-        Concurrent fetches are counted.
+        Space reserved by concurrent fetches counts as used.
         """
         pool = self._provider.pool
         # A directory with a quota reports that quota instead of its disk's size.

@@ -37,8 +37,9 @@ MAX_FAILURES, MAX_FAILURES_IN_CLUSTER_RESTORE = 3, 30
 for about half an hour.
 """
 MAX_INTERRUPTIONS = 10
-"""The number of extra attempts allowed for daemon restarts. A restore that keeps killing the daemon, for example by
-using too much memory, must end.
+"""The number of extra attempts allowed for daemon restarts.
+
+The limit ends a restore that keeps killing the daemon, for example by using too much memory.
 """
 _MAX_PAUSE_S = 60.0
 _SLOT_TIMEOUT_S = 5.0

@@ -2,11 +2,11 @@
 
 engine         `DockerEngine`, the implementation
 images         pulls images, and looks them up in their registries
-values         converts between the types of `runtime.engine.base` and Docker's JSON; `image_values` does so for
-               images
+values         converts between the types of `runtime.engine.base` and Docker's JSON; `image_values` converts images
 builds         builds images; `buildkit` formats a build's log
 build_session  serves BuildKit's calls for a build's context, secrets and registry tokens; `grpc_server` and
-               `protobuf` are its transport, `file_sync` sends `context_files`, and `ssh_agent` signs for build steps
+               `protobuf` are its transport, `file_sync` sends the files that `context_files` indexes, and
+               `ssh_agent` is the SSH agent for build steps
 pushes         tags images, and pushes them to a registry
 placement      puts containers into the parent cgroup that protects the node's reserved memory and pids
 step_cgroups   limits BuildKit's steps through cgroups, since BuildKit accepts no limits

@@ -78,7 +78,10 @@ class BuildSession:
         self._server = GrpcServer(self._accept)
 
     def handle(self, data: bytes) -> bytes:
-        """See `GrpcServer.handle`. Blocks while it reads the context, and also raises MessageInvalid and OSError."""
+        """Process bytes from the engine and return the bytes to send back, as `GrpcServer.handle` does.
+
+        Blocks while reading the build context. Also raises MessageInvalid and OSError.
+        """
         return self._server.handle(data)
 
     def _accept(self, method: bytes, metadata: Metadata) -> Handler:

@@ -42,7 +42,7 @@ class DockerBuilds(DockerPushes):
         return self._docker.api >= _SINCE_BUILDKIT and not self._docker.is_podman
 
     async def info(self) -> EngineInfo:
-        """See `Engine.info`."""
+        """Return the engine's version and configuration, and the size of its machine."""
         with translate_docker_errors({}):
             return engine_info(await self._docker.system.info(), podman=self._docker.is_podman)
 

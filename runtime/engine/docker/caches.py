@@ -28,9 +28,10 @@ class DockerCaches:
         ]
 
     async def delete(self, node_id: str, *, only: Collection[str] | None = None, but: Collection[str] = ()) -> None:
-        """Delete the node's cache volumes and their data: those in `only` (default: all), except those in `but`.
+        """Delete the node's cache volumes and their data.
 
-        Raises EngineError, also if a container still uses one.
+        Deletes the volumes named in `only` (default: all), except the volumes named in `but`. Raises EngineError, also
+        if a container still uses a volume.
         """
         with translate_docker_errors({}):
             found = await self._docker.volumes.list(filters={"label": [f"{CACHE_LABEL}={node_id}"]})

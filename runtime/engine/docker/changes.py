@@ -18,7 +18,7 @@ class _Change(msgspec.Struct, rename="pascal"):
 
 
 async def read_changes(container: DockerContainer) -> dict[str, bool]:
-    """Implement `Engine.list_changes`. Raises DockerError and EngineError."""
+    """Return the paths that differ from the image, for `Engine.list_changes`. Raises DockerError and EngineError."""
     body = bytearray()
     async with container.changes() as chunks:
         async for chunk in chunks:

@@ -20,7 +20,7 @@ _MAX_MTIME_S = 2**33
 """The upper bound for modification times. Later times do not fit into 63 bits as nanoseconds."""
 _MAX_LOOKUPS = 100_000
 _MAX_DEPTH = 2048
-"""Half of PATH_MAX."""
+"""The maximum number of components in a path: half of PATH_MAX."""
 
 
 class IrregularArchive(Exception):

@@ -171,7 +171,7 @@ class DockerEngine:
         return await self._images.layers(image_id)
 
     async def load_image(self, archive: AsyncIterator[bytes], image_id: str, name: str) -> None:
-        """See `EngineImages.load`."""
+        """Load an image from an archive and give it `name`. See `EngineImages.load`."""
         await self._images.load(archive, image_id, name)
 
     def export_image(self, image_id: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:

@@ -24,23 +24,23 @@ from runtime.engine.errors import (
 )
 
 _UNMOUNTABLE = re.compile(r"failed to mount local volume: .*: no such device$")
-"""ENODEV of mount(2). The engine responds with status 500, but a retry cannot succeed."""
+"""Matches the error ENODEV of mount(2). The engine responds with status 500, but a retry cannot succeed."""
 
 _WITHOUT_CONTAINERD = re.compile(r"containerd\.sock.*: unavailable$")
-"""Docker responds, but cannot start any container until its containerd is back."""
+"""Matches the error of a Docker engine that cannot start any container until its containerd is back."""
 
 _REFUSED = re.compile(r"volume options size .* not supported|extraction point is not a directory")
-"""Podman and Docker respond with status 500, but a retry cannot succeed."""
+"""Matches errors for which Podman and Docker respond with status 500, although a retry cannot succeed."""
 _NO_PATH = re.compile(r"bind source path does not exist: (\S.*)$")
 _SOCKET = re.compile(r"(?:read|write) (?:udp|tcp) \S+->\S+: (?:(?:read|write): )?")
 
 Errors = Mapping[int, type[EngineError]]
 CONTAINER_ERRORS: Errors = {404: ContainerNotFound}
 LOG_ERRORS: Errors = {404: ContainerNotFound, 409: ContainerNotFound}
-"""Status 409: the container is being removed."""
+"""The errors of log requests, by HTTP status. 409 means that the container is being removed."""
 RUNNING_ERRORS: Errors = {404: ContainerNotFound, 409: ContainerNotRunning}
 FILE_ERRORS: Errors = {403: InvalidSpec, 404: NoSuchFile}
-"""Status 403: the container's files are read-only."""
+"""The errors of file requests, by HTTP status. 403 means that the container's files are read-only."""
 CREATE_ERRORS: Errors = {404: ImageNotFound, 409: NameConflict}
 REGISTRY_ERRORS: Errors = {401: RegistryRefused, 403: RegistryRefused, 404: ImageNotFound}
 VOLUME_ERRORS: Errors = {404: VolumeNotFound, 409: VolumeInUse}

@@ -140,7 +140,10 @@ class FollowedLog(AsyncIterator[LogLines]):
                 return lines
 
     async def _next(self) -> LogLines:
-        """Return the next batch of new lines from `live`, or an empty batch at its end if `_missed` is still unread."""
+        """Return the next batch of new lines from the live stream.
+
+        At the end of the stream, returns an empty batch once, so that the caller checks for missed lines.
+        """
         if self._held:
             held, self._held = self._held, []
             self._last_s, self._read_s = held[0].timestamp_s, self._now_s()
@@ -185,8 +188,8 @@ class FollowedLog(AsyncIterator[LogLines]):
     async def _existed_at(self, written_s: float, read_s: float) -> bool:
         """Return whether a line written at `written_s` (engine's clock) already existed at `read_s` (local clock).
 
-        Returns False for lines older than this request: the engine reads those from files that it has open, and skips
-        none.
+        Returns False for lines older than this request: the engine reads such lines from files that it has already
+        opened, and skips none of them.
         """
         if not self._written_between(written_s, read_s):
             return False
@@ -209,7 +212,7 @@ async def open_log(
     until_s: float | None,
     follow: bool,
 ) -> AsyncIterator[AsyncIterator[LogLines]]:
-    """Implement `Engine.logs`. Raises DockerError on entering and EngineError while reading."""
+    """Open a container's log stream, for `Engine.logs`. Raises DockerError on entering, EngineError while reading."""
 
     def stream(since_s: float | None, until_s: float | None, **options: Any) -> ResponseStream[Message]:
         since, until = (None if at_s is None else f"{at_s:.9f}" for at_s in (since_s, until_s))

@@ -110,7 +110,7 @@ class GrpcServer:
             self._calls.pop(event.stream_id, None)
 
     def _send(self, number: int, call: _Call) -> bool:
-        """Send what the flow control allows. Returns whether the call continues."""
+        """Send as much of a call's output as flow control allows. Returns whether the call continues."""
         room = min(self._http.local_flow_control_window(number), _BATCH_BYTES)
         call.fill(max(room, 1))
         if call.unsent and not call.has_headers:

@@ -47,7 +47,7 @@ from runtime.engine.registry_login import RegistryLogin
 
 _NOT_IN_REGISTRY = ("not found", "manifest unknown", "does not exist")
 _REFUSED = ("unauthorized", "no basic auth credentials", "access denied", "access to the resource is denied")
-"""Docker Hub denies access also to repositories that do not exist."""
+"""Error phrases that mean denied access. Docker Hub also denies access to repositories that do not exist."""
 
 _NO_PLATFORM = ("no matching manifest", "no match for platform", "no image found in")
 """The error phrases of Docker, containerd and Podman for an image index that lacks the requested platform."""
@@ -76,7 +76,7 @@ class EngineImages:
         on_progress: Callable[[PullProgress], None] | None,
         platform: str = "",
     ) -> ImageRef:
-        """See `Engine.ensure_image`."""
+        """Pull the image if it is missing or `policy` is always. See `Engine.ensure_image`."""
         present = await self._ref(image)
         if present is not None and policy != "always":
             return present
@@ -132,7 +132,7 @@ class EngineImages:
             return image_ref(await self._docker.images.inspect(HOLDER_IMAGE))
 
     async def look_up(self, image: str, login: RegistryLogin | None = None) -> ImageFound | None:
-        """See `Engine.look_up`."""
+        """Look up the image in its registry; None for a locally built or loaded image. See `Engine.look_up`."""
         present = await self._present(image)
         if present is None or present.of_registry:
             return await self._look_up_in_registry(image, login)
@@ -149,12 +149,12 @@ class EngineImages:
         return current
 
     async def check_login(self, login: RegistryLogin) -> None:
-        """See `Engine.check_login`."""
+        """Test registry credentials by logging in once. See `Engine.check_login`."""
         with _translate_refusals(), translate_docker_errors(REGISTRY_ERRORS):
             await self._docker.auth(**(_auth(login) or {}))
 
     async def in_registry(self, image: str, login: RegistryLogin | None) -> bool:
-        """See `Engine.in_registry`."""
+        """Return whether the registry serves the image right now, bypassing any cache."""
         if await digest_of(image, login) is not None:
             return True
         try:
@@ -165,7 +165,7 @@ class EngineImages:
         return True
 
     async def all(self) -> Sequence[StoredImage]:
-        """See `Engine.list_images`."""
+        """Return all images on the engine."""
         with translate_docker_errors({}):
             # Containers first: an image that gets its first container in between then counts as unused, but the engine
             # does not remove it.
@@ -174,14 +174,14 @@ class EngineImages:
             return [stored_image(image, used) for image in await self._docker.images.list()]
 
     async def layers(self, image_id: str) -> Sequence[ImageLayer]:
-        """See `Engine.image_layers`."""
+        """Return an image's layers, lowest first. Raises ImageNotFound."""
         with translate_docker_errors({404: ImageNotFound}):
             document = await self._docker.images.inspect(image_id)
             return image_layers(document, await self._docker.images.history(image_id))
 
     @asynccontextmanager
     async def export(self, image_id: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        """See `Engine.export_image`."""
+        """Stream an image in the archive format of `docker save`. Raises ImageNotFound."""
         with translate_docker_errors({404: ImageNotFound}):
             async with self._docker.images.export_image(image_id) as messages:
                 yield _ExportChunks(messages)
@@ -200,7 +200,7 @@ class EngineImages:
             await self._docker.images.tag(loaded[0] if loaded else image_id, repo, tag=tag)
 
     async def remove(self, image: StoredImage) -> None:
-        """See `Engine.remove_image`."""
+        """Remove an image with all its names. Raises ImageNotFound or ImageInUse."""
         with translate_docker_errors({404: ImageNotFound, 409: ImageInUse}):
             # Without `force`, an id with names in several repositories is refused. With it, the image would be removed
             # although stopped containers use it.

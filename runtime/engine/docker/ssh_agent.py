@@ -17,9 +17,9 @@ _FAILURE, _LIST, _LISTED, _SIGN, _SIGNED = b"\x05", b"\x0b", b"\x0c", b"\x0d", b
 _RSA_SHA2_256, _RSA_SHA2_512 = 2, 4
 _CURVE_HASHES = {"secp256r1": hashes.SHA256(), "secp384r1": hashes.SHA384(), "secp521r1": hashes.SHA512()}
 _MAX_REQUEST_BYTES = 256 * 1024
-"""As in OpenSSH's agent."""
+"""The maximum size of a request, the same as in OpenSSH's agent."""
 _MAX_RSA_BITS = 8192
-"""Checking a larger key takes many seconds."""
+"""The maximum size of an RSA key. Validating a larger key takes many seconds."""
 
 
 def load_key(data: bytes) -> PrivateKey:

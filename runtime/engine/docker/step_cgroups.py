@@ -79,7 +79,10 @@ class StepCgroups:
             await anyio.sleep(_POLL_S)
 
     def _limit_all(self, limits: StepLimits, limited: dict[Path, StepLimits]) -> dict[Path, StepLimits]:
-        """Apply limits to all running steps, and return those applied by cgroup. `limited` is the previous result."""
+        """Apply limits to all running steps, and return the limits now in effect for each step's cgroup.
+
+        `limited` is the result of the previous call.
+        """
         steps = list(self._steps())
         each = limits
         if len(steps) > 1:

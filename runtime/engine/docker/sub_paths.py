@@ -3,7 +3,7 @@
 Since API version 1.45 (Docker 26), the engine does this itself and never leaves the volume. On older engines the
 subdirectory is bind-mounted by its host path, where the engine would follow symbolic links to anywhere. So the daemon
 checks the path before each start, which requires it to be root on that machine. A running container could still insert
-a link between the check and the start, so workloads of namespace members are not allowed such mounts.
+a link between the check and the start, so users whose permissions are limited to a namespace may not use such mounts.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ async def _convert_to_bind(docker: Docker, mount: Mount) -> Mount:
 
 
 async def make_directory(docker: Docker, volume: VolumeState, path: str, image: str) -> None:
-    """Implement `Engine.make_directory`. Raises DockerError, too."""
+    """Create a directory in a volume, for `Engine.make_directory`. Also raises DockerError."""
     if is_reachable(volume):
         await anyio.to_thread.run_sync(make_sub_directory, Path(volume.path), path)
     elif mounts_sub_paths(docker):

@@ -39,7 +39,7 @@ def is_reachable(volume: VolumeState) -> bool:
 
 
 async def set_access(docker: Docker, volume: VolumeState, access: Access, image: str) -> None:
-    """Implement `Engine.set_access`. Raises DockerError and OSError."""
+    """Set the permissions of a volume's directory, for `Engine.set_access`. Raises DockerError and OSError."""
     if is_reachable(volume) and (os.geteuid() == 0 or access.gid is access.owner is None):
         await anyio.to_thread.run_sync(apply_access, Path(volume.path), access)
         return

@@ -17,7 +17,7 @@ from runtime.engine.docker_api.podman_errors import docker_status
 from runtime.engine.docker_api.responses import DECODE_ERRORS
 
 PING = "/_ping"
-"""The only path without a version prefix."""
+"""The path of the ping endpoint, the only path without a version prefix."""
 RESPONSE_TIMEOUT_S = 120.0
 """A generous timeout: on a busy machine, a create or start takes seconds, and deleting a large image tens of
 seconds.
@@ -152,7 +152,7 @@ class EngineConnection:
     async def upgrade(
         self, path: str, *, params: Params | None = None, json: Any = None, headers: Mapping[str, str] | None = None
     ) -> tuple[EngineResponse, NetworkStream]:
-        """POST with `Connection: Upgrade`.
+        """Send a POST request with `Connection: Upgrade`, to take over the raw connection.
 
         Returns the response, which the caller must close, and the raw connection.
         """

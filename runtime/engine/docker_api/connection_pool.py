@@ -25,7 +25,7 @@ Content = bytes | AsyncIterator[bytes]
 class EngineResponse:
     """An HTTP response whose status and headers have arrived, but whose body may be unread.
 
-    Either call `read`, which fills `body`, or call `aclose` when done. Reading raises BrokenConnection.
+    The caller must either call `read`, which fills `body`, or call `aclose` when done. Reading raises BrokenConnection.
     """
 
     def __init__(

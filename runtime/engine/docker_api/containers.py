@@ -128,7 +128,7 @@ class DockerContainer:
         await self._connection.request("POST", f"{self._path}/kill", params={"signal": signal})
 
     async def wait(self, *, condition: str | None = None) -> dict[str, Any]:
-        """Wait for the exit; the result's `StatusCode` is the exit code.
+        """Wait for the container to exit. The result's `StatusCode` is the exit code.
 
         Calls POST /containers/{id}/wait.
         """

@@ -12,7 +12,10 @@ from msgspec import Struct
 
 _HEADER = struct.Struct(">B3sI")
 _MAX_PAYLOAD_BYTES = 16 * 1024 * 1024
-"""A longer payload means that this is not a frame. The engine's log frames have up to 16 KiB, attach frames 32 KiB."""
+"""The maximum frame payload. A longer length means that the data is not a frame.
+
+The engine's log frames have up to 16 KiB, and attach frames 32 KiB.
+"""
 
 
 class Message(Struct, frozen=True):

@@ -22,7 +22,8 @@ class ResponseStream(Generic[Item]):
     """A streaming response, usable as an async context manager and as an iterator over its items.
 
     The request is sent on entering the context, or else when the first item is requested. Both raise DockerError, or
-    DockerConnectionError if the connection breaks. `raw` is as in `EngineResponse.chunks`.
+    DockerConnectionError if the connection breaks. `raw` selects a faster parser for many small chunks; see
+    `EngineResponse.chunks`.
     """
 
     def __init__(

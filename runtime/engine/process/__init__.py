@@ -28,11 +28,11 @@ files        copies files into and out of a task's directory
 command      the argv, environment and user of a task
 ports        finds free ports at the node's address
 volumes      named volumes and mounts
-task_groups  the control groups that keep the node's reserve
+task_groups  the cgroups that cap all tasks together, to leave memory and pids for the daemon and the system
 cpu_groups   CPU limits by control groups
 logs         reads the output that the shim recorded
 events       the event stream
 metrics      CPU, memory and disk use of a task
-exec         commands beside a running task
+exec         runs extra commands in a running task's environment, like `docker exec`
 whoami       the program of the image `hivemind/whoami`
 """

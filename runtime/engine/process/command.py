@@ -66,8 +66,8 @@ def task_env(
     """Return the task's complete environment. Nothing is inherited from the daemon.
 
     The spec's variables take precedence. HIVEMIND_PORT_<container_port> is the actual port to listen on for each of the
-    spec's ports, and PORT is that of the first. HIVEMIND_VOLUME_<NAME> is a volume's directory, set for both the user's
-    and the engine's name of the volume.
+    spec's ports, and PORT is the same for the spec's first port. HIVEMIND_VOLUME_<NAME> is a volume's directory, set
+    under both the volume's user-facing name and its name in the engine.
     """
     env = {
         "PATH": _PATH,

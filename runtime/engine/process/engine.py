@@ -70,7 +70,7 @@ from runtime.engine.reserve import Limits, Reserve
 from runtime.engine.sub_directories import make_sub_directory
 
 _MANY_MOUNTS = 32
-"""With this many mounts or more, they are linked in a thread, because each takes several file system calls."""
+"""The number of mounts from which they are linked in a worker thread. Each takes several file system calls."""
 _SHIM_PROGRAM = str(Path(__file__).with_name("shim.py"))
 _CANNOT_START_EXIT_CODE = 127
 _STOP_SIGNAL = "SIGTERM"
@@ -222,7 +222,9 @@ class ProcessEngine:
                 subscription.watch(task.engine_id, started.shim)
 
     def _map_ports(self, task: TaskFiles, others: Sequence[TaskFiles]) -> dict[int, int]:
-        """Choose the actual listening port for each container port, avoiding those of `others`. Raises EngineBusy."""
+        """Choose the actual listening port for each container port, avoiding the ports of the tasks in `others`. Raises
+        EngineBusy.
+        """
         spec, previous = task.spec, task.run
         if spec.network == "host":
             return {port.container_port: port.container_port for port in spec.ports}
@@ -382,7 +384,7 @@ class ProcessEngine:
         workdir: str = "",
         kill_at_end: bool = False,
     ) -> AsyncIterator[ProcessExec]:
-        """Implement `Engine.exec_stream`. The command is always killed on exit, regardless of `kill_at_end`."""
+        """Run a command in the task with streaming I/O. It is always killed on exit, regardless of `kill_at_end`."""
         run = self._current_run(engine_id)
         if workdir:
             root = self._task(engine_id).root

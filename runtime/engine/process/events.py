@@ -19,9 +19,9 @@ _MAX_WAITING = 10_000
 class EventSubscription(AsyncIterator[EngineEvent]):
     """The events for one subscriber.
 
-    An epoll set wakes the subscriber, so that no trio task is needed. The set contains a pidfd for the shim of each
-    running task, which becomes readable when the shim exits, and an eventfd for published events. `ended(engine_id)`
-    returns the state of a task that has exited.
+    An epoll set wakes the subscriber, so that no trio task is needed. The set contains a pidfd for the shim (supervisor
+    process) of each running task, which becomes readable when the shim exits, and an eventfd for published events.
+    `ended(engine_id)` returns the state of a task that has exited.
     """
 
     def __init__(self, labels: Mapping[str, str], ended: Callable[[str], ContainerState | None]) -> None:

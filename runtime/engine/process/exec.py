@@ -75,7 +75,7 @@ class ProcessExec:
 
     @classmethod
     def start(cls, run: TaskRun, command: Sequence[str], *, tty: bool, env: Mapping[str, str] | None) -> ProcessExec:
-        """Start the command, which blocks for 1 to 2 ms. Raises OSError if it cannot be started."""
+        """Start the command. Blocks for 1 to 2 ms. Raises OSError if the command cannot be started."""
         if any("\0" in word for word in command):
             raise OSError(errno.EINVAL, "the command contains NUL")
         variables = {**run.whole_env, **({"TERM": "xterm"} if tty else {}), **(env or {})}

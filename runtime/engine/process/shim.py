@@ -1,4 +1,6 @@
-"""The shim supervises one task. It is a program of its own: `python -S -I shim.py <task directory>`.
+"""The shim: a standalone program that supervises one task of the embedded engine.
+
+It is run as `python -S -I shim.py <task directory>`.
 
 It uses only the standard library, so that it starts fast. It detaches, starts the program of `run.json` in a new
 session, writes the output with timestamps into rotated files, checks the memory and process limits, and writes
@@ -369,7 +371,7 @@ def detach(ready_fd: int) -> None:
 
 
 def wake(number: int, frame: FrameType | None) -> None:
-    """Do nothing on a signal. Python writes a signal to the wake-up pipe only if the signal has a handler."""
+    """A no-op signal handler. Python writes a signal to the wake-up pipe only if the signal has a handler."""
 
 
 def shim(folder: str, ready_fd: int) -> None:

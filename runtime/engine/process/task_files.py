@@ -41,8 +41,9 @@ class TaskRun(Struct, frozen=True, kw_only=True):
     """The contents of run.json: the process that the shim starts, and its limits.
 
     `env_file` names a file with additional variables, whose secret values must not be stored here. `groups` are
-    supplementary groups. `ulimits` has the soft and the hard limit by name; -1 is unlimited. `entrances` and
-    `oom_events` are the cgroup files from the task's `TaskGroup`.
+    supplementary groups. `ulimits` has the soft and the hard limit by name; -1 is unlimited. `entrances` are the
+    `cgroup.procs` files through which the process joins its cgroups, and `oom_events` is the cgroup file that counts
+    OOM kills.
     """
 
     argv: tuple[str, ...]

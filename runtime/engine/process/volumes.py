@@ -167,7 +167,8 @@ class Volumes:
 def _refuse_hiding(mount: Mount, target: Path) -> None:
     """Raise InvalidSpec if `target`, which is inside another mount, has files that `mount` would delete.
 
-    Links, empty files and empty directories have no data. A directory of _TMPFS_MODE is the tmpfs of an earlier run.
+    Links, empty files and empty directories have no data. A directory with the mode `_TMPFS_MODE` is the tmpfs of an
+    earlier run, and may be deleted.
     """
     if target.is_symlink() or not target.exists():
         return

@@ -1,7 +1,8 @@
 """The program of the built-in image `hivemind/whoami`: a small HTTP server for trying out a cluster.
 
-It responds to every path with its name, its address, the client's address and GREETING if that is set, and to `/health`
-with `ok`. It listens at HIVEMIND_ADDRESS, port PORT, and uses only the standard library.
+It responds to `/health` with `ok`. For every other path, it returns its name, its address, the client's address, and
+the environment variable GREETING if that is set. It listens at HIVEMIND_ADDRESS, port PORT, and uses only the standard
+library.
 """
 
 from __future__ import annotations

@@ -24,8 +24,8 @@ class Client(Struct, frozen=True):
 
     Attributes:
         isolation: the client's network isolation; None outside containers, and for containers on the host network.
-        neighbours: other namespaces that have apps in the client's networks. Their names are searched after those of
-            its own namespace.
+        neighbours: other namespaces that have apps in the client's networks. They are searched after the client's own
+            namespace.
         skips_other_tenants: set for the first pass of a lookup, in which a name such as `web.shop` does not match
             another tenant's resources.
         task_id: the client's own task, if it is a container.
@@ -59,7 +59,7 @@ DEFAULT_CLIENT = Client()
 
 
 class Clients:
-    """Identifies DNS clients, for one version of the apps and services.
+    """Identifies DNS clients. An instance is valid until the cluster's apps or services change.
 
     Attributes:
         alike: whether every name means the same to all clients.

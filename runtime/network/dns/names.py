@@ -40,7 +40,10 @@ _HOST_NAME = re.compile("[0-9a-f]{12}")
 
 
 class TargetPort(Struct, frozen=True):
-    """A task's port for SRV records: `port` at the task's address. Queries match its name or one of `numbers`."""
+    """A task's port for SRV records.
+
+    `port` is the port at the task's address. A query selects it by its `name` or by one of `numbers`.
+    """
 
     protocol: str
     port: int
@@ -250,8 +253,8 @@ def _resolve_for_own_replica(state: State, dead: Set[str], service: Service, tas
     """Resolve a service's name for one of its own replicas. Returns an empty tuple for other clients.
 
     A replica may bind to the name or use it in its health check, so its own address comes first, followed by its peers'
-    addresses. Its predecessor is excluded, because otherwise a broken replica's check might pass against the
-    predecessor.
+    addresses. The old replica that it replaces is excluded, because otherwise a broken replica's check might pass
+    against the old one.
     """
     address, address6 = task.addresses
     if address is None or task.app not in state.apps_by_service.get(service.name, ()):
@@ -278,7 +281,7 @@ def _remaps_ports(state: State, service: str) -> bool:
 
 
 def _resolve_task(state: State, dead: Set[str], name: str, client: Client) -> tuple[Target, ...] | None:
-    """Resolve a task's id, `SLOT.APP`, `TASK_NAME.APP` or `TASK_ID.APP`. Both parts may contain dots.
+    """Resolve a task's id, `SLOT.APP`, `TASK_NAME.APP` or `TASK_ID.APP`. Task names and app names may contain dots.
 
     A replica with a stable name also resolves as `web-0.SERVICE` as soon as it is running, because members of a
     clustered app must find each other before they are ready.

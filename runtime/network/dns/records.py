@@ -219,8 +219,8 @@ def _add_srv(
 
     `service` is a port number, a port's name, or a well-known name such as `http`.
 
-    Where no port matches a name, or `service` is empty, all ports of `protocol` are added. An empty `protocol` matches
-    TCP and UDP. The targets' addresses go into the additional section.
+    If `service` is a name that matches no port, or if `service` is empty, all ports of `protocol` are added. An empty
+    `protocol` matches TCP and UDP. The targets' addresses go into the additional section.
     """
     number = int(service) if service.isdecimal() else _WELL_KNOWN.get(service)
     ports = [

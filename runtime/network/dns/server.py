@@ -44,7 +44,7 @@ This costs an extra system call for each, which a busy resolver skips for the re
 _FINISH_S = 2.0
 """How long a stopping resolver keeps working on the queries that it has already read."""
 _QUERY = "a DNS query"
-"""The error boundary's label. An unexpected error affects only one query, which goes unanswered."""
+"""The label under which unexpected errors are reported. Such an error leaves only one query unanswered."""
 _STREAM_IDLE_S = 10.0
 _MAX_CACHED_CLIENTS = 4096
 _NEW_CLIENT_S = 2.0
@@ -52,17 +52,18 @@ _NEW_CLIENT_S = 2.0
 after 4 s.
 """
 _STARTING_CLIENT_S = 8.0
-"""The extra wait if a starting container would otherwise be denied a name that it can see. glibc gives up after 10 s in
-total.
+"""The extra wait for an unknown client, if it may be a starting container that can see the queried name.
+
+glibc gives up after 10 s in total.
 """
 _UDP, _TCP = b"u", b"t"
 _CACHED_CODES = (0, 3)
-"""NOERROR and NXDOMAIN."""
+"""The response codes that are cached: NOERROR and NXDOMAIN."""
 _NXDOMAIN = 3
 _AUTHORITATIVE = 0x04
 """The flag AA, in the third byte of a message."""
 _RCODE = 0x0F
-"""Mask for the fourth byte of a message, or the second byte without its id."""
+"""The mask of the response code, in a message's fourth byte (the second byte if the id is omitted)."""
 _NOT_DELIVERABLE = (
     *(errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM),
     *(errno.ENETUNREACH, errno.ENETDOWN, errno.EHOSTUNREACH, errno.EPERM, errno.EACCES, errno.EINVAL, errno.EMSGSIZE),
@@ -120,8 +121,9 @@ class Resolver:
         dead: returns the nodes that gossip considers dead. The resolver compares the sets by identity, so an unchanged
             set must be the same object.
         upstream: answers queries for names outside the cluster.
-        refuses_unknown: set this if the state no longer changes. A container that is missing from the state then gets
-            SERVFAIL at once, if answers depend on the client. Its engine then asks another node's resolver.
+        refuses_unknown: set this if the state no longer changes, as in the standby. If answers depend on which
+            container asks, a container that is missing from the state then gets SERVFAIL at once, so that the container
+            engine asks another node's resolver.
     """
 
     def __init__(
@@ -270,7 +272,7 @@ class Resolver:
     # -- answers
 
     async def _complete_response(self, query: bytes, address: str, client: Client | None, *, tcp: bool) -> bytes | None:
-        """Like `_answer`, but wait for an unknown client to be identified, and forward upstream if necessary."""
+        """Answer a query without its id, waiting for an unknown client to be identified and forwarding if necessary."""
         if client is None and self._refuses_unknown:
             return records.make_servfail_if_query(query)
         if client is None:
@@ -302,8 +304,8 @@ class Resolver:
         """Wait until the cluster knows the container at `address`, which it learns soon after the container starts.
 
         Without this wait, names would be looked up in the namespace `default`, and a program might exit on its first
-        failed lookup. Also, if the packet rules did not know the container yet, its first connection would be dropped
-        and only retried after a second.
+        failed lookup. Also, if this node's nftables rules did not include the container yet, its first connection would
+        be dropped and only retried after a second.
         """
         changed = trio.Event()
 
@@ -325,7 +327,7 @@ class Resolver:
         return self._clients.at(self._fsm.state, address) or DEFAULT_CLIENT
 
     def _is_held_back(self, address: str) -> bool:
-        """Return whether the cluster knows the container at `address` but the packet rules do not know it yet."""
+        """Return whether the container at `address` is in the cluster state, but not yet in the nftables rules."""
         enforced = None if self._filter is None else self._filter.enforced
         return (
             enforced is not None

@@ -25,7 +25,7 @@ log = structlog.get_logger()
 
 _RETRY_S = 5.0
 _RETURN_S = 15.0
-"""How long the standby keeps answering while a restarted daemon finds the leader and reports its node as ready."""
+"""How long the standby may keep answering while a restarted daemon finds the leader and reports its node as ready."""
 
 
 class PlanSource(Protocol):

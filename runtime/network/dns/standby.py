@@ -50,7 +50,7 @@ class StandbyConfig(Struct, frozen=True, kw_only=True):
     The second argument is the folder with the node's identity.
 
     Attributes:
-        owner: the cluster and node that the standby answers for, as in `Greeting`.
+        owner: the ids of the cluster and node that the standby answers for.
         path: the Unix socket at which the next daemon finds the standby.
         link_fd, socket_fds, pending_fd: file descriptors inherited from the daemon.
     """
@@ -205,8 +205,8 @@ class Standby:
     def _is_wanted(self) -> bool:
         """Return whether the standby should keep running.
 
-        It should not once it has been replaced or the node's data is deleted, or if an old daemon needs the port and
-        has no way to ask for it.
+        It must exit once it has been replaced, once the node's data is deleted, or if a daemon of an older version is
+        running. Such a daemon needs the DNS port, but cannot ask the standby for it.
         """
         return self._is_published() and self._identity.exists() and not is_held_by_old_daemon()
 

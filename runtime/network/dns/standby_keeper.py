@@ -184,7 +184,9 @@ class StandbyController:
     async def keep(
         self, sockets: ResolverSockets, pending: PendingQueries, predecessor: PreviousStandby | None
     ) -> None:
-        """Start a standby once the node has a task, and keep it up to date. It takes over when this is cancelled.
+        """Start a standby once the node has a task, and keep its copy of the state up to date.
+
+        The standby takes over when this call is cancelled.
 
         Raises:
             StandbyError, OSError: the standby is gone; call this again.

@@ -39,7 +39,7 @@ ROW_TYPES: dict[str, type[Struct]] = {
 }
 """The tables that the resolver reads."""
 _ROWS_PER_UPDATE = 50
-"""Encoding this many rows takes at most about 1 ms."""
+"""The number of rows per update message. Encoding this many takes at most about 1 ms."""
 
 RowKey = tuple[str, Any]
 """A table, and a key in it."""

@@ -43,7 +43,7 @@ def ttls(wire: bytes) -> list[tuple[int, int]]:
 def aged(wire: bytes, ttls: Iterable[tuple[int, int]], seconds: int) -> bytes:
     """Return the message with each TTL lowered by `seconds`, but not below 0.
 
-    The argument `ttls` is the result of the function of the same name.
+    The second argument gives the offset and the original value of each TTL.
     """
     result = bytearray(wire)
     for at, ttl in ttls:

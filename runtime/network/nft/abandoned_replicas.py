@@ -1,7 +1,8 @@
-"""Keep packet rules for running replicas that the cluster abandoned while this node's daemon hung or was down.
+"""Keep the firewall rules of replicas that the cluster has deleted but that still run on this node.
 
-The proxy learns that such a replica was abandoned no sooner than the packet rules do. If its rules were removed at
-once, the replica would lose its networks, and thus its database, while it still gets requests.
+This happens when the cluster gives up on a node whose daemon hung or was down. The reverse proxy may still send
+requests to such a replica when the nftables rules are recomputed. If its rules were removed at once, the replica would
+lose access to its networks, and thus to its database, while it still gets requests.
 """
 
 from __future__ import annotations

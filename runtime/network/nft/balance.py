@@ -24,13 +24,13 @@ from runtime.network.nft.ruleset import IPV4, Chain, Expression, Family, Hook, N
 from runtime.network.routes import Backend, Frontend, Route, ServiceAddress
 
 ADDRESSES, PORTS, HAIRPINS = "service_addresses", "published_ports", "own_pairs"
-"""Names in the kernel's table: the verdict maps of virtual addresses and published ports, and the set `hairpins`."""
+"""The kernel's names for the verdict maps of virtual addresses and published ports, and for the hairpin set."""
 ALL_PORTS = "whole_addresses"
 """The name of the verdict map of virtual addresses that forward all ports to replicas."""
 MAX_CYCLE_LENGTH = 256
 """The maximum length of one frontend's round-robin cycle. Weights with a larger sum are scaled down."""
 BEFORE_DOCKER = -110
-"""Docker's own DNAT rules have priority -100 (dstnat)."""
+"""The hook priority of Hivemind's DNAT rules, which puts them before Docker's at -100 (dstnat)."""
 _BEFORE_MASQUERADE = 90
 _LOOPBACK = "127.0.0.0/8"
 
@@ -45,7 +45,7 @@ class LocalOverlay(Struct, frozen=True, kw_only=True):
         service_range: the range of the services' virtual addresses.
         node_addresses: the overlay addresses of the nodes themselves.
         excluded: networks of this machine that lie within one of these ranges. The overlay does not use them.
-        is_bridge_filtered: whether packets between this node's containers pass the rules.
+        is_bridge_filtered: whether nftables rules apply to packets between this node's containers.
     """
 
     node_id: str
@@ -136,7 +136,7 @@ def address_chain_name(virtual_ip: str) -> str:
 
 
 def address_chain(route: Route, overlay: LocalOverlay) -> Chain | None:
-    """Return the chain that sends each connection to the same port of the next backend, or None if there is none."""
+    """Return the chain that sends each connection to the same port of the next backend, or None without backends."""
     backends = turns(route, overlay)
     if not backends:
         return None
@@ -157,7 +157,7 @@ def group_chain(group: PortGroup, route: Route, backends: Sequence[Backend], fam
     """Return a port group's chain, which rewrites the address, and the port only if the container's port differs.
 
     nftables cannot add an offset to a port, so different port numbers need a map. Revisions may have different offsets.
-    In that case there is a rule for each offset, which takes its share of the connections that reach it.
+    In that case each offset gets its own rule, which takes that offset's share of the connections.
     """
     addresses_by_shift: dict[int, list[str]] = {}
     for backend in backends:

@@ -26,7 +26,7 @@ _PROOF_S, _RETRY_S = 600.0, 15.0
 log.
 """
 _NO_BRIDGE_PORT = (errno.ENODEV, errno.EOPNOTSUPP, errno.EINVAL)
-"""The link is gone (ENODEV), or is no longer a port of a bridge."""
+"""The errors that mean that a link is gone (ENODEV), or is no longer a port of a bridge."""
 
 
 def enable_hairpin(port: str) -> None:
@@ -75,7 +75,7 @@ class BridgeVerifier:
         return self._problem
 
     def _read_settings(self, families: Iterable[Family]) -> tuple[str, ...]:
-        """Read the inputs that the probe's result depends on: the bridge's index, its switches and the module's."""
+        """Read the inputs of the probe's result: the bridge's index, and its own and br_netfilter's switches."""
         folder, values = _LINKS / self._bridge, []
         switches: list[Path] = []
         for name in (f"{family.table}tables" for family in families):

@@ -88,12 +88,13 @@ def _observe_tasks(state: State, unreported: Mapping[str, TaskReport]) -> dict[s
 
 
 class RulesetCompiler:
-    """Turns the replicated state into this node's packet rules.
+    """Compiles the cluster state into this node's nftables rules.
 
     Attributes:
         ruleset: the IPv4 rules as of the last `update`; None if this node is not in the overlay.
         ruleset6: the IPv6 rules; empty if the node has no IPv6 in the overlay.
-        is_bridge_filtered: see `LocalOverlay`. The caller sets it for the next `update`.
+        is_bridge_filtered: whether nftables rules apply between this node's containers. The caller sets it for the next
+            `update`.
 
     Args:
         publishes_ipv6: whether this node publishes ports at all its IPv6 addresses.
@@ -140,7 +141,7 @@ class RulesetCompiler:
         own_networks: Iterable[OwnNetwork] = (),
         unreported: Mapping[str, TaskReport] | None = None,
     ) -> Ruleset | None:
-        """Run `update_in_steps` to completion."""
+        """Update the rulesets without yielding, and return `ruleset`. See `update_in_steps`."""
         return run_steps(self.update_in_steps(state, touched_apps, proxied, taken, own_networks, unreported))
 
     def update_in_steps(
@@ -159,8 +160,8 @@ class RulesetCompiler:
             proxied: the port on this node's gateway address where the user-space proxy serves a frontend.
             taken: published ports that another program holds on this node.
             own_networks: the networks of this machine, which may lie within the overlay's ranges.
-            unreported: by task id, this node's reports that are not in `state` yet. Networks and policies follow them,
-                so that a new container does not wait for a leader.
+            unreported: by task id, this node's task status reports that are not in `state` yet. Network isolation and
+                policy rules already use their addresses, so that a new container does not wait for a leader.
         """
         overlay = local_overlay(state, self._node_id)
         if overlay is None:
@@ -220,7 +221,7 @@ class RulesetCompiler:
         return self._udp_backends.take_opened()
 
     def take_changed_udp6(self) -> dict[Frontend, Set[Endpoint]]:
-        """See `LocalPorts6.take_changed_udp`."""
+        """Return the IPv6 UDP ports whose backends have changed since the last call, with their current backends."""
         return self._local_ports6.take_changed_udp()
 
     def _update_local_ports6(self, state: State, overlay: LocalOverlay, changed: Iterable[Frontend]) -> None:

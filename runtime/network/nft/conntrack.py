@@ -70,8 +70,8 @@ def delete_stale(
 ) -> int:
     """Delete the entries of UDP frontends that point to none of their current backends, and return the count.
 
-    This also deletes the entries of clients that sent to the published ports `opened` before those had a rule. Such
-    clients would otherwise stay with the userspace proxy, which hides their addresses.
+    This also deletes the entries of clients that sent to the published ports `opened` before those ports had a rule.
+    Such clients would otherwise stay with the userspace proxy, which hides their addresses.
 
     Blocks briefly: run it in a thread. Raises NftError.
     """

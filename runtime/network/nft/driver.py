@@ -55,8 +55,8 @@ class PacketRulesConfig(Struct, frozen=True, kw_only=True):
         longest_adoption_s: how long an earlier daemon's rules are kept while there is no leader. The node's containers
             may be restarted after this time.
         longest_admission_s: how long a container start waits for the rules before it is postponed.
-        longest_drain_s: how long a replica that the cluster has abandoned keeps its rules while the proxy still uses
-            it.
+        longest_drain_s: how long a replica that the cluster has deleted keeps its rules while the reverse proxy still
+            sends it requests.
     """
 
     table_check_s: float = 2.0
@@ -77,7 +77,7 @@ class PacketRules:
         conditions: the node's conditions, in which `no_isolation` is set while there is a `problem`.
         unreported: returns this node's task reports that the cluster has not committed yet, by task id; see
             `on_task_report`.
-        drained: returns when the proxy no longer uses a task of this node that the cluster has abandoned.
+        drained: returns once the reverse proxy no longer sends requests to a local task that the cluster has deleted.
 
     Attributes:
         problem: why the kernel's rules are out of date or ineffective; None if they are fine.
@@ -137,7 +137,7 @@ class PacketRules:
         self.counts: dict[tuple[str, str], int] = {}
 
     async def admit(self, task_id: str) -> None:
-        """Wait until the packet rules are ready for the task's containers to start.
+        """Wait until the nftables rules are ready for the task's containers to start.
 
         Returns at once if the task needs no isolation, and otherwise after the rules have been verified.
 
@@ -417,7 +417,7 @@ class PacketRules:
         self._set_enforced(state)
 
     async def _drain(self, task: Task) -> None:
-        """Keep an abandoned replica in the rules until the proxy has stopped using it."""
+        """Keep the rules of a replica that the cluster has deleted, until the proxy no longer sends it requests."""
         try:
             with trio.move_on_after(self._config.longest_drain_s):
                 if self._drained is not None:

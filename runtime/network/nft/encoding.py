@@ -23,7 +23,7 @@ _MAX_BYTES = 64 * 1024
 """The maximum size of a transaction. Larger transactions are rare, and left to nft."""
 
 FAMILIES = {"ip": 2, "ip6": 10}
-"""AF_INET and AF_INET6."""
+"""The address family numbers (AF_INET and AF_INET6), by nftables family name."""
 _ANY_FAMILY = 0
 _FAMILY_HEADER = struct.Struct("!BBH")
 _BATCH_BEGIN, _BATCH_END = 0x10, 0x11
@@ -252,7 +252,7 @@ def _target(turn: int, target: Any) -> bytes:
 
 
 def _mapped_target(key: Expression, map_id: int, *, has_ports: bool) -> list[bytes]:
-    """Encode a DNAT to the backend that the map holds at this connection's balancing index."""
+    """Encode a DNAT to the backend that `key`, the round-robin counter or hash, selects from the backend map."""
     lookup = text(1, _MAP), number(4, map_id), number(2, _FIRST), number(3, _FIRST)
     return [
         *_encode_backend_index(key),
@@ -262,7 +262,7 @@ def _mapped_target(key: Expression, map_id: int, *, has_ports: bool) -> list[byt
 
 
 def _encode_backend_index(key: Expression) -> list[bytes]:
-    """Encode the expressions that put this connection's balancing index into the first register."""
+    """Encode the expressions that put the chosen backend's index into the first register."""
     ((name, fields),) = key.items()
     if name == "numgen" and fields["offset"] == 0:
         kind = {"inc": 0, "random": 1}[fields["mode"]]

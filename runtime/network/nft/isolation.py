@@ -68,7 +68,7 @@ class _Member(Struct, frozen=True):
 
     Attributes:
         starts_on: the node on which it may get an address at any moment; None if it has an address, or will not run.
-        is_unreported: whether only this node knows the addresses so far.
+        is_unreported: whether the addresses are not yet in the cluster state, so that only this node knows them.
     """
 
     addresses: Mapping[Family, str]
@@ -82,7 +82,7 @@ class _NodeContext(Struct, frozen=True):
 
     Attributes:
         subnets: by node id, the IPv4 and IPv6 subnet of the nodes that start restricted containers or cannot isolate.
-        unfiltered: the ids of the nodes that cannot isolate.
+        unfiltered: the ids of the nodes whose nftables rules do not work, so that they cannot isolate containers.
         known: the IPv4 and IPv6 address of each container on the nodes that start restricted containers.
     """
 
@@ -117,7 +117,7 @@ class IsolationMembers:
         """Bring the member containers up to date, and return whether the rules may have changed.
 
         Args:
-            touched_apps: see `RulesetCompiler.update`.
+            touched_apps: the apps that have changed since the last call.
             observed: tasks by id for which this node has newer information than `state`.
         """
         observed_apps = {task.app for task in (*self._observed.values(), *observed.values())}
@@ -178,7 +178,7 @@ class IsolationMembers:
         return has_changed
 
     def _may_matter(self, state: State, name: str) -> bool:
-        """Return whether the app's containers can be members. This is cheaper than examining each container."""
+        """Return whether the isolation rules may cover any of the app's containers, without examining each one."""
         app = state.apps.get(name)
         return (
             bool(self._admitted)
@@ -243,7 +243,7 @@ class IsolationMembers:
         )
 
     def _list_exceptions(self, network: Network, members: Collection[_Member]) -> dict[str, NamedSet]:
-        """Return the sets that describe starting containers and nodes that cannot isolate."""
+        """Return the nftables sets for containers that are still starting, and for nodes whose rules do not work."""
         family, around, index = network.family, self._surroundings, int(network.family is not IPV4)
 
         def list_subnets(node_ids: Iterable[str]) -> NamedSet:
@@ -265,7 +265,10 @@ class IsolationMembers:
 
 
 def _is_unknown(network: Network, address: Expression, starts: str) -> tuple[Expression, ...]:
-    """Return conditions that match an unknown address on a node in the set `starts`: possibly a starting container."""
+    """Return conditions that match an address that may belong to a starting container.
+
+    Such an address is not known yet, and is in one of the node subnets in the set `starts`.
+    """
     return match.equal(match.subnet_of(address, network.subnet), f"@{starts}"), match.unequal(address, f"@{_KNOWN}")
 
 
@@ -275,7 +278,7 @@ def _from_sealed(network: Network) -> list[tuple[Expression, ...]]:
 
 
 def _node_checks(network: Network) -> Chain:
-    """Return the chain that blocks sealed containers from this node's own ports.
+    """Return the chain that blocks fully isolated (`sealed`) containers from this node's own ports.
 
     HAProxy serves the production domains on those ports.
     """
@@ -288,7 +291,10 @@ def _node_checks(network: Network) -> Chain:
 
 
 def _checks(network: Network) -> Chain:
-    """Return the chain that checks connections of this node's containers, and those that other nodes could not."""
+    """Return the main isolation chain.
+
+    It checks the connections of this node's containers, and any connections that other nodes could not check.
+    """
     source, target = match.source(network.family), match.target(network.family)
     outside = [match.unequal(target, match.network(range_)) for range_ in network.ranges]
     published: list[tuple[Expression, ...]] = []

@@ -15,7 +15,7 @@ from urllib.parse import quote
 from runtime.network.nft.ruleset import Family
 
 _MAX_PREFIX_LENGTH = 127
-"""NF_LOG_PREFIXLEN without the final NUL."""
+"""The maximum length of a log prefix: NF_LOG_PREFIXLEN without the final NUL."""
 
 
 def encode_name(prefix: str, text: str) -> str:

@@ -75,8 +75,7 @@ def goto_by(key: Expression, name: str) -> Expression:
 def accept_name_queries(family: Family, nodes: str) -> list[tuple[Expression, ...]]:
     """Return rules that allow DNS queries to the addresses in the set `nodes`.
 
-    A container's second resolver is on another node, and must answer it just as the first does. Resolvers have only
-    IPv4.
+    A container's second resolver is on another node, and must be as reachable as the first. Resolvers have only IPv4.
     """
     protocols = ("udp", "tcp") if family is IPV4 else ()
     to_a_node = equal(target(family), f"@{nodes}")

@@ -34,8 +34,9 @@ _TICKLE_MARK = 0x686D7273
 async def reset_connections(backends: Collection[Subnet], list_spared: Callable[[], Collection[str]] = tuple) -> int:
     """Reset the connections that this machine forwards or makes to `backends`, and return how many there were.
 
-    Connections to the addresses returned by `list_spared` only get a tickle, and are not counted. They continue if the
-    server at that address knows them, and otherwise that server resets them. Raises NftError and OSError.
+    Connections to the addresses returned by `list_spared` only get a tickle (a segment that provokes an ACK), and are
+    not counted. They continue if the server at that address knows them, and otherwise that server resets them. Raises
+    NftError and OSError.
     """
     found = await trio.to_thread.run_sync(_find_flows, backends)
     # Ask only now, so that the list includes replicas that have started, and got a connection, in the meantime.

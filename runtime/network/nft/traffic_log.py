@@ -26,7 +26,7 @@ _BIND, _COPY_PACKET = 1, 2
 _BATCH_CENTISECONDS = 10
 """How long the kernel collects packets before it sends them together."""
 _COPIED_BYTES = 96
-"""Enough for the IP header and the ports that follow it."""
+"""How many bytes of each packet the kernel copies: enough for the IP header and the ports."""
 _FAMILY_HEADER_BYTES = 4
 _PROTOCOLS = {1: "icmp", 6: "tcp", 17: "udp", 58: "icmp"}
 _IPV6_BYTES = 40

@@ -30,7 +30,7 @@ Admit = Callable[[str], Awaitable[None]]
 
 
 async def admit_all(task_id: str) -> None:
-    """Admit every task at once. This is the `Admit` for nodes without packet rules."""
+    """Let every task start at once. This is the `Admit` function for nodes without nftables rules."""
 
 
 async def default_network() -> None:

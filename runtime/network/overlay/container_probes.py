@@ -120,8 +120,8 @@ def _problems(
 ) -> tuple[str, ...]:
     """Turn the counts of missed probes into user-facing messages.
 
-    `lost_queries` is how many of the container's last unanswered queries the resolver did answer when the node itself
-    asked.
+    `lost_queries` counts the consecutive rounds in which the resolver answered the node's query, but not the
+    container's.
     """
     problems = []
     no_answer = f"containers get no response from this node's resolver, {plan.gateway}"

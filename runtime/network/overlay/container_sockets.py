@@ -64,9 +64,7 @@ class ContainerSockets:
     def _is_reply(self, packet: bytes) -> bool:
         """Return whether an IP packet is a reply to one of our pings.
 
-        The socket also sees the container's own replies.
-
-        The socket also sees the container's own replies.
+        The socket also receives replies to the container's own pings.
         """
         message = packet[(packet[0] & 15) * 4 :]
         if len(message) < _ICMP_HEADER.size:

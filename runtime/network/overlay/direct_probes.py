@@ -40,7 +40,7 @@ class DirectProbes:
     def next_round(self, adjacent: Sequence[Peer], should_answer: Callable[[str], bool]) -> list[Peer]:
         """Start a probe round, and return the nodes to probe.
 
-        Reachable nodes that missed their last probe come first, followed by those probed least recently.
+        Reachable nodes that missed their last probe come first, followed by the nodes probed least recently.
 
         Args:
             adjacent: the nodes that have a direct path.

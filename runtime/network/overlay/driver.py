@@ -221,7 +221,10 @@ class Overlay:
         self._next_report = trio.Event()
 
     async def _reconcile(self) -> OverlayReport | None:
-        """Apply all due changes and return the status, or None until this daemon's facts are in the cluster state."""
+        """Apply all due changes, and return the overlay's status.
+
+        Returns None until the cluster state shows that this node takes part in the overlay.
+        """
         wanted = self.plan = plan(self._fsm.state, self._node_id)
         if wanted is None:
             node = self._fsm.state.nodes.get(self._node_id)

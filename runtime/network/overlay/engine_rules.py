@@ -2,8 +2,8 @@
 
 Many firewalls run `nft flush ruleset` when they reload, which deletes Docker's chains. Docker creates them only when it
 starts, and cannot publish ports or create networks without them. Docker's rules are: chains whose names begin with
-DOCKER; rules that jump to them; and rules for its bridges in the kernel's own chains. DOCKER-USER is included, because
-published ports must not return without the rules that restrict them.
+DOCKER; rules that jump to them; and rules for its bridges in the kernel's own chains. DOCKER-USER is restored too,
+because published ports must not reopen without the administrator's rules that restrict them.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class EngineRules:
 
 
 def _own(lines: Sequence[str]) -> Iterator[str]:
-    """Yield the rules in the engine's chains, except those that `firewall` adds there."""
+    """Yield the rules in the engine's chains, except the overlay's own rules."""
     return (line for line in lines if line.startswith(f"-A {_OWN}") and not is_own(line))
 
 

@@ -37,7 +37,7 @@ from consensus.model.network import Encryption
 from runtime.network.overlay.plan import BRIDGE, DNS_PORT, ECHO_PORT, OverlayPlan
 
 CHAIN, PUBLISHED, INPUT = OWN_CHAINS = "HIVEMIND-OVERLAY", "HIVEMIND-PUBLISHED", "HIVEMIND-INPUT"
-"""The names of the overlay's own chains; see above."""
+"""The names of the overlay's own iptables chains. The module docstring describes each."""
 _USER_CHAIN = "DOCKER-USER"
 _TRANSLATED = "-m conntrack --ctstate DNAT"
 _TO_BRIDGE = f"! -i {BRIDGE} -o {BRIDGE}"
@@ -92,7 +92,10 @@ def published_rules(plan: OverlayPlan) -> list[str]:
 
 
 def input_rules(plan: OverlayPlan, underlay: str) -> list[str]:
-    """Return the rules of `INPUT`: the proxy accepts any client, the resolver and the probes only the overlay."""
+    """Return the rules of the `INPUT` chain.
+
+    They admit any client to the userspace proxy, but only overlay addresses to the DNS resolver and the probe port.
+    """
     rules = [f"-A {INPUT} {_TRANSLATED} -j ACCEPT"]
     if plan.encryption is not Encryption.OFF:
         rules.append(f"-A {INPUT} -i {underlay} -j RETURN")

@@ -132,7 +132,10 @@ def _forward_packets() -> None:
 
 
 def _has_strict_rp_filter(link: str) -> bool:
-    """Return whether rp_filter is strict on `link`. The higher of its value and `all` applies (ip-sysctl.rst)."""
+    """Return whether rp_filter is strict on `link`.
+
+    The kernel uses the higher of the link's setting and the setting for `all` (ip-sysctl.rst).
+    """
     try:
         return max(int((_IPV4 / name / "rp_filter").read_text()) for name in ("all", link)) == 1
     except OSError as error:

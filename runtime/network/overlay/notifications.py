@@ -1,4 +1,4 @@
-"""Filter kernel netlink notifications down to those that may mean that part of the overlay network was deleted.
+"""Recognize the kernel's netlink notifications that may mean that part of the overlay network was deleted.
 
 Starting a container causes a dozen notifications that do not concern the overlay, and rereading the kernel's state
 takes a few milliseconds of CPU. So only deletions trigger a repair. Additions by other programs are found by the next

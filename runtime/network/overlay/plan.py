@@ -35,23 +35,27 @@ WIREGUARD = "hivemind-wg"
 WIREGUARD_PORT = 51842
 """A non-default port, because WireGuard's default, 51820, may be in use by one of the machine's own tunnels."""
 KEEPALIVE_S = 25
-"""Below the 30 s after which NAT routers commonly forget an idle UDP flow; wg(8) suggests the same."""
+"""The WireGuard keepalive interval, as suggested by wg(8). NAT routers often forget an idle UDP flow after 30 s."""
 DNS_PORT, ECHO_PORT = 53, 51843
-"""Ports on this node's own addresses in the overlay."""
+"""The ports of the DNS resolver and of the connectivity probes, on this node's own overlay addresses."""
 TUNNEL_PORTS = {VXLAN: VXLAN_PORT, WIREGUARD: WIREGUARD_PORT}
 _OUTER_BYTES = {4: 28, 6: 48}
-"""Outer IP (20 or 40) and UDP (8) headers."""
+"""The size of the outer IP (20 or 40) and UDP (8) headers, by IP version."""
 _OVERHEAD_BYTES = {VXLAN: 22, WIREGUARD: 32}
-"""VXLAN (8) and inner Ethernet (14) headers (RFC 7348 §5); type, receiver, counter and tag (WireGuard §5.4.6)."""
+"""The size of each tunnel's own headers.
+
+VXLAN has its header (8) and the inner Ethernet header (14) (RFC 7348 §5). WireGuard has type, receiver, counter and tag
+(WireGuard §5.4.6).
+"""
 IPV6_MTU = 1280
-"""Linux disables IPv6 on a link with a smaller MTU (RFC 8200 §5)."""
+"""The minimum MTU for IPv6. Linux disables IPv6 on a link with a smaller MTU (RFC 8200 §5)."""
 _TAILSCALE = (ipaddress.ip_network("100.64.0.0/10"), ipaddress.ip_network("fd7a:115c:a1e0::/48"))
 """The addresses of Tailscale, and of VPNs like it."""
 _LINK_LOCAL = ipaddress.IPv6Address("fe80::")
 _MAC_PREFIX = "0e:48"
-"""Locally administered, unicast."""
+"""The prefix of the overlay's MAC addresses: locally administered and unicast."""
 _CACHED_SUBNETS = 8192
-"""The addresses of every node are derived at each commit, so their computation is cached."""
+"""The size of the caches for node addresses, which are derived again at each Raft commit."""
 
 
 class Peer(Struct, frozen=True):
@@ -94,10 +98,10 @@ class OverlayPlan(Struct, frozen=True, kw_only=True):
     Attributes:
         address: this node's address outside of the overlay.
         inner_address: behind NAT, the machine's own address, to which `address` is translated; otherwise empty.
-        key: its WireGuard public key.
+        key: this node's WireGuard public key.
         peers: the nodes that this node can send to.
-        problems: why it cannot send to the others.
-        excluded: networks of this machine that lie within the ranges. The overlay does not use them.
+        problems: messages that explain why this node cannot send to the remaining nodes.
+        excluded: networks of this machine that lie within the overlay's address ranges. The overlay does not use them.
         direct_nodes: the ids of the nodes to which packets go without the tunnel (see `direct_probes`); None if the
             tunnel must always be used.
     """
@@ -227,7 +231,7 @@ def excluding(plan: OverlayPlan, own_networks: Sequence[OwnNetwork]) -> OverlayP
     """Return the plan without the routes that would cut this machine off from its own networks.
 
     Raises:
-        OverlayError: this node's own subnet overlaps with one of them.
+        OverlayError: this node's own subnet overlaps with one of the machine's networks.
     """
     inside = within(own_networks, plan.ranges)
     if (network := overlaps(plan.subnet, inside)) is not None:

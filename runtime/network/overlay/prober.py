@@ -1,7 +1,7 @@
 """Probe the overlay network's connectivity to other nodes, and respond to their probes, on three paths.
 
 - Through the overlay: a node that does not respond makes the overlay's status "degraded".
-- On the direct path: a node that responds may be sent containers' packets without the tunnel.
+- On the direct path: if a node responds, container traffic to it may bypass the tunnel.
 - From within a container's network namespace: this finds firewalls that drop only containers' packets.
 """
 
@@ -180,7 +180,10 @@ class Prober:
         await container_probes.run(overlay, self._remote_containers, set_problems, self._period_s)
 
     def _remote_containers(self, plan: OverlayPlan) -> Sequence[RemoteContainer]:
-        """Return the containers on nodes that respond through the overlay. Other nodes are already reported."""
+        """Return the containers on nodes that respond through the overlay.
+
+        Nodes that do not respond are already reported as a problem.
+        """
         return [
             RemoteContainer(peer.node_id, address)
             for peer in self._tunnel_probes.answering(plan, self._should_answer)

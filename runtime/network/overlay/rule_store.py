@@ -1,7 +1,7 @@
 """Store the engine's iptables rules on disk, so that the daemon can restore rules that were lost while it was down.
 
-Without a stored copy, missing rules mean nothing: Docker can be configured to create none. The copy is valid until the
-machine restarts.
+Without a stored copy, the daemon cannot tell whether rules were lost, because Docker can be configured to create none.
+The copy is valid until the machine restarts.
 """
 
 from __future__ import annotations

@@ -164,7 +164,9 @@ class _Extraction:
     def __init__(self, tar: TarReader, root: str, postponed: IO[bytes]) -> None:
         self._tar, self._top, self._postponed = tar, os.path.realpath(root), postponed
         self._folders: dict[str, tarfile.TarInfo] = {}
-        """The last directory and its parents. They are inside `root`, and cannot be replaced by a link."""
+        """The most recently extracted directory and its parents. They are inside `root`, and cannot be replaced by a
+        link.
+        """
 
     def add(self, member: tarfile.TarInfo) -> None:
         name = member.name = member.name.lstrip("/")
@@ -203,7 +205,7 @@ class _Extraction:
     def _leave_folders(self, name: str) -> None:
         """Queue the metadata of the open directories that do not contain `name`.
 
-        Each directory is queued before its parent, whose mode may forbid access.
+        Each directory is queued before its parent, because the parent's mode may forbid access to it.
         """
         while self._folders and not name.startswith(f"{next(reversed(self._folders))}/"):
             _, member = self._folders.popitem()

@@ -8,7 +8,7 @@ dump_restores     validates stored dumps, and loads them
 dump_contents     inspects the contents of a MySQL dump
 commands          builds the dump and restore command lines, with the scripts in `presets/`
 dump_format       compresses a command's output, and marks it as a dump
-increments        stores and reads incremental backups; `increment_format` writes them, and rebuilds their tar
+increments        stores and reads incremental backups; `increment_format` defines their format
 encrypted_chunks  encrypts and decrypts stored data
 names             pure: backup names, and which backups have expired
 store             the interface of backup stores; `directory_store` and `s3_store` implement it

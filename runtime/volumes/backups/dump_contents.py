@@ -20,8 +20,8 @@ _MAX_NAMES = 1000
 def inspect_mysql_dump(output: Iterable[bytes]) -> tuple[int, dict[str, str]]:
     """Scan the output of mysqldump, and return its size in bytes and environment variables for the restore script.
 
-    The variables hold the quoted database names and the users who own triggers, views and routines, one per line.
-    Another says whether the dump has triggers or functions.
+    The variables hold the quoted database names and the users who own triggers, views and routines, one per line. A
+    third variable says whether the dump has triggers or functions.
     """
     databases, definers, has_programs = set[bytes](), set[bytes](), False
     size_bytes, rest = 0, b"\n"

@@ -75,7 +75,7 @@ class DumpRestores:
 
     Restores run as tasks of `run`, so a client that disconnects cannot leave a database half loaded. The cluster state
     records each load from before its first change until it ends. If the daemon or its machine dies in between, the next
-    daemon that has the volume repairs the database or has its old data restored.
+    daemon that has the volume repairs the database, or asks the cluster to roll the volume back to its undo copy.
     """
 
     def __init__(
@@ -195,7 +195,8 @@ class DumpRestores:
         undo_id, remark = await self._make_undo_copy(request)
         load = DumpLoad(backup=name, app=request.app, preset=preset, undo_id=undo_id)
         async with self._backups.read(schedule, name) as pieces:
-            # Starting a new data lineage keeps the last backup from before the restore from expiring.
+            # Start a new data lineage (history of the volume's data), so that the last backup from before the restore
+            # does not expire.
             await self._provider.renew(volume, found, load if can_undo(self._fsm.state) else None)
             progress.load, progress.engine_name = load, found.name
             async with aclosing(iterate_in_thread(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output:

@@ -1,4 +1,7 @@
-"""Runs the commands that create and load database dumps in this node's containers."""
+"""Runs the commands that create and load database dumps in this node's containers.
+
+A preset is a built-in dump and restore script for a type of database.
+"""
 
 from __future__ import annotations
 
@@ -166,7 +169,7 @@ class DumpCommands:
                 except DumpFailed as error:
                     failure = error
                 nursery.cancel_scope.cancel()
-            # Raised here: the nursery would wrap it into an exception group.
+            # Raise the error here, because the nursery would wrap it in an exception group.
             if failure is not None:
                 raise failure
             await _require_success(command)

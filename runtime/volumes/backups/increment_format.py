@@ -39,11 +39,15 @@ from runtime.volumes.thread_streams import open_chunks
 BLOCK_BYTES = 32 << 10
 """Four PostgreSQL pages. At this block size, the index takes 0.1 % of the files' size."""
 SPAN_BYTES = 32 * BLOCK_BYTES
-"""The size of the run of blocks in one record, which are read together. Both sizes are part of the format."""
+"""The number of file bytes that one index record covers, which are read together. This size and `BLOCK_BYTES` are part
+of the format.
+"""
 SETTLED_S = 60.0
-"""A file changed more recently than this is read again by the next backup, because its timestamps may miss a further
-change: one within the same clock tick, or one through a memory map before the kernel writes the page back, which takes
-35 s.
+"""The minimum age of a file's last change before its timestamps are trusted.
+
+A file that changed more recently is read again by the next backup, because its timestamps may miss a further change.
+That happens with a write in the same clock tick, or with a write through a memory map, which the kernel may take 35 s
+to write back.
 """
 _DIGEST_BYTES = 16
 _LENGTH_BYTES = 4
@@ -54,7 +58,9 @@ _NOT_REUSED = 255
 
 
 class _Sources(Struct, frozen=True, array_like=True, tag=0):
-    """The first record: the names of the data objects that the backup may need, with its own last."""
+    """The first record: the names of the data objects that the backup may need, ending with this backup's own data
+    object.
+    """
 
     names: list[str]
 

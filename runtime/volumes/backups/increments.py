@@ -1,7 +1,7 @@
 """Stores and reads the incremental backups of one schedule. `increment_format` defines their contents.
 
-A backup is named after its index, which is stored last. Its data is in the folder `data`. A chain starts with a full
-backup, and ends before restoring it would cost more than restoring two full backups.
+A backup consists of an index, which has the backup's name and is stored last, and a data object in the folder `data`. A
+chain starts with a full backup, and ends before restoring it would cost more than restoring two full backups.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Increment:
 
     Attributes:
         base: the number of the full backup that this one builds on; 0 if this is a full backup.
-        warning: why it could not build on the previous backup, if the store is at fault.
+        warning: why the backup could not build on the previous backup, if the store is at fault.
     """
 
     def __init__(self, indexes: BackupStore, data: BackupStore, index: IO[bytes], previous: IO[bytes]) -> None:

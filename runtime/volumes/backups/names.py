@@ -62,7 +62,8 @@ class BackupName(Struct, frozen=True, kw_only=True):
 def owner_mark(cluster_id: str, schedule: BackupSchedule) -> str:
     """Return a short hash that identifies a schedule in its backups' names.
 
-    It distinguishes them from the backups of other clusters, and of earlier schedules with the same target.
+    The hash distinguishes the schedule's backups from those of other clusters, and of earlier schedules with the same
+    target.
     """
     return hashlib.sha256(f"{cluster_id} {schedule.created_at_s!r}".encode()).hexdigest()[:6]
 
@@ -129,7 +130,7 @@ def parse_data_name(text: str) -> BackupName | None:
 def list_unused_data(data: Iterable[str], kept: Iterable[BackupName], newest: BackupName) -> list[str]:
     """Return the names of the data objects that no backup in `kept` can need.
 
-    Only data from the same schedule as `newest`, and older than it, is returned, because a later run may be in
+    Only data from the same schedule as `newest`, and older than `newest`, is returned, because a later run may be in
     progress.
     """
     last_numbers: dict[tuple[str, str, str, int], int] = {}
@@ -182,12 +183,14 @@ def measure_backups(
 
 
 def list_restore_candidates(stored: Iterable[StoredBackup], dump: str, restored_line: str = "") -> list[StoredBackup]:
-    """Return the candidates to restore by default among backups of kind `dump`. Two mean the user must choose.
+    """Return the backups of kind `dump` that could be restored by default. With two results, the user must choose.
 
-    `stored` is ordered with the default first. A schedule keeps running after its machine was lost, so its newest
-    backup may be of a new, empty volume. That is suspected if it is smaller than the last backup of any earlier data
-    lineage; all lineages count, since a recovery may take several attempts, each with an empty volume. Backups of the
-    lineage `restored_line` are trusted, because a user chose that data.
+    `stored` is ordered newest first, or otherwise with the preferred backup first.
+
+    A schedule keeps running after its machine was lost, so its newest backup may be of a new, empty volume. That is
+    suspected if the newest backup is smaller than the last backup of any earlier data lineage (a lineage ends when the
+    volume's data is replaced). All lineages count, since a recovery may take several attempts, each with an empty
+    volume. Backups of the lineage `restored_line` are trusted, because a user chose that data.
     """
     lasts: dict[str, StoredBackup] = {}
     for each in stored:
@@ -220,8 +223,9 @@ def select_expired(
 ) -> list[BackupName]:
     """Return the backups that the retention policy `keep` allows to be deleted.
 
-    The newest backup of each data lineage and kind never expires. Later backups hold different data or need different
-    restore commands, so they cannot replace it.
+    The newest backup of each kind (archive or dump type) and data lineage never expires. A lineage ends when the
+    volume's data is replaced. Later backups hold different data or need different restore commands, so they cannot
+    replace it.
     """
     newest = {(name.line, name.dump): name for name in reversed(newest_first)}
     times_s = _correct_times(newest_first, now_s, steps)
@@ -236,7 +240,7 @@ def select_expired(
 def _correct_times(newest_first: list[BackupName], now_s: float, steps: Steps) -> list[float]:
     """Return the latest possible start time of each backup, in Unix seconds.
 
-    A time in the future is replaced by that of the next newer backup, and no backup is older than its predecessor.
+    A time in the future is replaced by the time of the next newer backup, and no backup is older than its predecessor.
     """
     times_s, next_s = [], now_s
     for name in newest_first:

@@ -32,8 +32,8 @@ log = structlog.get_logger()
 SLOT_WAIT_S = 300.0
 """How long a run waits for a regular slot before it may use a spare one. Capped at half of the run's timeout."""
 _CRASH_BACKOFF_S = (0.0, 10.0, 60.0, 300.0, 1200.0, 3600.0)
-"""Delay before rerunning interrupted runs, indexed by the number of recent crashes, which those runs may have
-caused.
+"""Delay before rerunning interrupted backups, indexed by the number of recent daemon crashes. Those backups may have
+caused the crashes.
 """
 
 

@@ -40,7 +40,7 @@ ATTEMPTS = 4
 MAX_CONNECTIONS = 24
 ABORT_TIMEOUT_S = 15.0
 PLANNED_PARTS, MAX_PARTS = 1000, 10_000
-"""The limits on parts per upload of Scaleway and of AWS, respectively."""
+"""The maximum number of parts per upload at Scaleway and at AWS, respectively."""
 _MAX_DELETED_KEYS = 1000
 _MAX_PART_BYTES = 5 << 30
 _MIB = 1 << 20

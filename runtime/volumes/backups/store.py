@@ -37,8 +37,8 @@ class BackupStore(Protocol):
     async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
         """Delete the leftovers of interrupted writes, as far as permissions allow.
 
-        `names` are the most recently written names. Leftovers whose names fail `is_own` may belong to other writers,
-        and are kept.
+        `names` are the most recently written names. Leftovers for whose names `is_own` returns False may belong to
+        other writers, and are kept.
         """
         ...
 

@@ -84,7 +84,8 @@ class VolumeBackups:
 
     Args:
         unseal: decrypts secrets that were encrypted for the cluster's members.
-        urls: validates the addresses of guarded S3 endpoints. By default, no node's address is allowed.
+        urls: validates the addresses of S3 endpoints that are subject to address checks. By default, no node's address
+            is allowed.
         commands: runs dump commands. Without it, schedules with a dump fail.
         find_witness: returns the observer for a backup. Called just before the backup starts reading.
         slots: the concurrency limit for restores and, separately, for downloads. The runner limits backups and
@@ -212,9 +213,9 @@ class VolumeBackups:
     async def _choose_number(self, last: BackupName | None, volume: str, run: BackupRun) -> int:
         """Return the number for the new backup's name, which must be higher than that of the `last` stored backup.
 
-        A stored number that the cluster does not know means that the cluster state was rolled back, and this node's
-        disk with it. The volume then starts a new data lineage, so that backups of its older data never displace the
-        last backup of the newer data.
+        If the store has a number that the cluster does not know, the cluster state and this node's disk were both
+        rolled back. The volume then starts a new data lineage (a new history of its data), so that backups of the
+        rolled-back data never displace the last backup of the newer data.
         """
         if last is None or last.number < run.number:
             return run.number
@@ -335,9 +336,9 @@ class VolumeBackups:
             raise BackupStoreFailed(str(error)) from error
 
     def mark_owner(self, schedule: BackupSchedule) -> str:
-        """Return the owner mark for the names of the schedule's backups.
+        """Return the short hash that identifies the schedule in the names of its backups.
 
-        It is empty below feature level 4, because older nodes must be able to find the backups.
+        The hash is empty below feature level 4, because older nodes must be able to find the backups.
         """
         state = self._state()
         return owner_mark(state.cluster.id, schedule) if state.cluster is not None and records_copies(state) else ""

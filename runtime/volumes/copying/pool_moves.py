@@ -1,8 +1,9 @@
 """Moves volumes with existing data into this node's btrfs storage pool.
 
-The cluster requests a move as a handover with the reason `pool`. The files are copied in passes while the apps run, and
-once more after they have stopped. The old copies stay live until the cluster accepts `FinishHandover`, so after a
-failure or crash at any earlier point, the apps still use them.
+The cluster requests a move by recording a handover (a planned switch to other copies of a volume group) with the reason
+`pool`. The files are copied in passes while the apps run, and once more after they have stopped. The old copies stay
+live until the cluster accepts `FinishHandover`, so after a failure or crash at any earlier point, the apps still use
+them.
 """
 
 from __future__ import annotations
@@ -210,7 +211,9 @@ class _Move:
         return [copy.volume for copy in copies if copy is not None and not is_pooled(copy.engine_name)]
 
     async def _copy_while_running(self) -> None:
-        """Run copy passes until the cluster has stopped the apps. It refuses to stop them while a job is running."""
+        """Run copy passes until the cluster has stopped the apps. The cluster refuses to stop them while a job is
+        running.
+        """
         await self._stage()
         began_s, durations_s = trio.current_time(), list[float]()
         while not self._read_group().is_stopping:
@@ -289,7 +292,7 @@ class _Move:
         ]
 
     async def _switch(self) -> str:
-        """Run the final pass, and ask the cluster to switch to the new copies. Returns only if it refuses."""
+        """Run the final pass, and ask the cluster to switch to the new copies. Returns only if the cluster refuses."""
         async with AsyncExitStack() as stack:
             for name in self._list_unpooled():
                 await stack.enter_async_context(self._parts.data.holding_still(name))

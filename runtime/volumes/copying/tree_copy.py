@@ -25,8 +25,9 @@ from runtime.trees import remove_tree
 from runtime.volumes.archives.attributes import attributes, set_attributes
 
 QUIET_S = 30.0
-"""A file that changed less than this long before it was read is compared again in the next pass. The kernel sets the
-ctime when a write begins, so the data may arrive later; after 30 s the kernel gives up on a disk.
+"""The minimum age of a file's last change before its ctime is trusted. Newer files are compared again in the next pass.
+
+The kernel sets the ctime when a write begins, so the data may arrive later. After 30 s, the kernel gives up on a disk.
 """
 _RELIABLE_CTIME_FILESYSTEMS = frozenset({0xEF53, 0x58465342, 0x9123683E})
 """Magic numbers of ext4, XFS and btrfs, which update the ctime on the first write to a clean page of a mapped file."""

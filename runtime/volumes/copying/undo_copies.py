@@ -30,8 +30,8 @@ log = structlog.get_logger()
 
 MAX_FREEZE_S = 10.0
 MAX_ROUTINE_COPY_BYTES = 256 << 20
-"""A larger volume outside the pool is not copied for a single file upload or, below feature level 7, for a routine
-sync.
+"""The size limit for undo copies of volumes outside the storage pool before minor changes: a single file upload or,
+below feature level 7, a routine folder sync.
 """
 
 

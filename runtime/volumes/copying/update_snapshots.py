@@ -116,7 +116,7 @@ class SnapshotTaker:
         return is_done
 
     async def _take_point(self, row: StackDeploy) -> None:
-        """Take this node's snapshots for one deploy's recovery point.
+        """Take this node's snapshots for one deploy's recovery point, to which the stack's data can be rolled back.
 
         Writers stay frozen until all nodes have taken their snapshots, so that the snapshots are consistent with each
         other.

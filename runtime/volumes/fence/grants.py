@@ -106,7 +106,7 @@ class Grants:
         return promised or None
 
     async def _gather_promises(self, plan: FencePlan, lags: Mapping[str, Mapping[str, float]]) -> set[str]:
-        """Return the volumes of the groups whose promotable nodes have all promised not to be promoted."""
+        """Return the volumes of each group in which every promotable mirror has promised not to become the writer."""
         # A stale cluster state may be missing a mirror.
         if not plan.is_current or plan.state.feature_level < WRITERS_STAY_UP:
             return set()

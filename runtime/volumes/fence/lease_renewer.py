@@ -1,7 +1,8 @@
 """Maintains the fences of this node's replicas that write to replicated volumes.
 
 A fence blocks a replica's network traffic when the lease on its volumes expires. This module renews the leases, reports
-to the cluster whether the fences are armed, and delays container starts until their fence is in place.
+to the cluster whether the fences are armed (enforced on all replicas, so that automatic failover is safe), and delays
+container starts until their fence is in place.
 """
 
 from __future__ import annotations
@@ -40,13 +41,15 @@ log = structlog.get_logger()
 
 _RETRY_S = 0.2
 _LAG_AT_STOP_S = 15.0
-"""The part of `max_loss` that a long lease reserves for replication lag when the daemon stops, and for an election."""
+"""The part of a volume's `max_loss` that is not available for an extended lease. It covers the replication lag when the
+daemon stops, and a leader election.
+"""
 _LIST_TIMEOUT_S = 10.0
 _EXTEND_TIMEOUT_S = 5.0
 _CHECK_AGAIN_S = 60.0
 _REPORT_AFTER_S = 2.0
-"""Minimum duration of a problem before it is reported, since a container that has just exited cannot be fenced
-either.
+"""Minimum duration of a fencing problem before it is reported. Brief problems are normal: a container that has just
+exited cannot be fenced.
 """
 _SETTLE_S = 5.0
 """How long connections need, after a fence reopens, to retransmit the dropped packets."""
@@ -112,7 +115,8 @@ class FenceController(Fences):
         self._unfenced_starts: dict[str, frozenset[str]] = {}
         # The volumes of containers that the scan in progress may miss.
         self._missed: set[str] | None = None
-        # The groups that a report of this daemon has armed, or may yet arm.
+        # The groups whose fences this daemon has reported as ready, so that the cluster has armed them or may yet do
+        # so.
         self._confirmed: set[str] = set()
         self._problems_since_s: dict[str, float] = {}
         self._plan: FencePlan | None = None
@@ -218,7 +222,7 @@ class FenceController(Fences):
                 await self._fsm.wait_for_change(volume_groups=groups, live_copies=copies)
 
     async def _reconcile(self, plan: FencePlan) -> bool:
-        """Scan the networks and report if anything has changed. Return whether this node has or needs fences."""
+        """Scan the networks, and report any changes to the cluster. Return whether this node has or needs fences."""
         if not (plan.groups or self._networks.by_number or (self._searches and plan.copies)):
             self._containers, self._surveyed = (), None
             self._confirmed.clear()
@@ -308,7 +312,7 @@ class FenceController(Fences):
     async def _scan_and_report(self, plan: FencePlan) -> bool:
         """Run `_scan_networks`, and report on the groups of `plan`.
 
-        Container starts from now on also see these groups.
+        Containers that start later are also checked against these groups.
         """
         self._missed = missed = set[str]().union(*self._unfenced_starts.values())
         try:

@@ -73,8 +73,8 @@ class FencePlan:
         """
         kept = enforced - self.released
         if planned and self.is_current:
-            # The container that holds the network outlives the one that mounted the volume's data from before a
-            # restore.
+            # The network holder container outlives an app container that mounted the volume's previous copy, from
+            # before a restore.
             kept &= mounted | self.fenced
         return kept | planned | (mounted & self.fenced)
 

@@ -31,9 +31,10 @@ _PROMISE_LENGTH_S = LEASE_S * CLOCK_RATIO
 
 
 class Promises:
-    """Serves a mirror's PROMISE calls, and enforces its promises in MIRROR_STATUS and PREPARE.
+    """Handles a mirror's PROMISE calls, and enforces its promises not to be promoted during a failover.
 
-    `report` and `prepare` do the remaining work of those two services.
+    The promises are enforced in the MIRROR_STATUS and PREPARE services. `report` and `prepare` do the remaining work of
+    those two services.
     """
 
     def __init__(

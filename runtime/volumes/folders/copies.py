@@ -27,8 +27,8 @@ from runtime.volumes.results import VolumeBusy, VolumeError
 log = structlog.get_logger()
 
 GRACE_PERIOD_S = 300.0
-"""How long a copy is kept for the container that requested it. If it were missing, the engine would create an empty
-volume.
+"""How long a copy is kept after it was prepared for a container. If the copy were gone when the container is created,
+the engine would create an empty volume.
 """
 
 

@@ -1,4 +1,4 @@
-"""Finds unreplicated changes by comparing a former writer's retained copy with the snapshot that took over.
+"""Finds unreplicated changes by comparing a former writer's retained copy with the promoted snapshot.
 
 Timestamps are ignored, because after a power failure btrfs may replay a file's data without its times. No container may
 write to either tree. The functions block, and raise OSError.

@@ -1,7 +1,7 @@
 """Scans the writable layers of this node's containers for data, on demand from a status query or a deploy.
 
 The engine compares the whole container with its image, which can take seconds. A scan therefore continues after its
-caller has stopped waiting, and its result serves the next caller.
+caller has stopped waiting, and its result is cached for the next caller.
 """
 
 from __future__ import annotations

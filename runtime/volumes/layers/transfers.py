@@ -73,8 +73,8 @@ class DataTransfers:
     async def before_removal(self, container_id: str, engine_id: str) -> None:
         """Copy a stopped container's files if a transfer needs them, before the container is removed.
 
-        Raises VolumeBusy while the container must be kept. The replica's other containers are kept as long as its main
-        container, which can restart only in the same network.
+        Raises VolumeBusy while the container must be kept. The replica's sidecar containers are kept for as long as its
+        main container is, because the main container can restart only in the same network.
         """
         task_id = labels.replica_of(container_id)
         row = self._fsm.state.data_transfers.get(task_id)

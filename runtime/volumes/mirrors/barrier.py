@@ -18,7 +18,9 @@ from runtime.volumes.mirrors.services import POLL_TICKET, TAKE_TICKET, Ticket, T
 from runtime.volumes.results import VolumeError, VolumeUnreachable
 
 TIMEOUT_S = 50.0
-"""Longer than a writer waits for a mirror, and shorter than the proxy's default timeouts."""
+"""How long to wait for confirmation. Longer than a writer waits for a mirror, and shorter than the proxy's default
+timeouts.
+"""
 
 
 class NotConfirmed(Exception):
@@ -26,7 +28,7 @@ class NotConfirmed(Exception):
 
 
 class _Progress:
-    """The confirmation progress of one run of a writer node.
+    """The confirmation progress of one writer node since it last restarted.
 
     All waiting responses share one poll, because a peer handles only a few calls concurrently.
     """
@@ -95,7 +97,7 @@ class Barrier:
         raise NotConfirmed(f"volume {short(late.volumes[0])} was not replicated within {TIMEOUT_S:g} s{cause}")
 
     async def _confirm(self, group: VolumeGroup) -> float:
-        """Wait for the group's writes so far to be replicated. Return the time since which it has lost none.
+        """Wait for the group's writes so far to be replicated. Return the time since which no write has been lost.
 
         Raises VolumeError.
         """

@@ -45,7 +45,7 @@ def _find_freezer_file(container: ContainerState) -> Path | None:
         _, controllers, group = line.split(":", 2)
         if container.engine_id not in group:
             continue
-        # The container's first process may be in a cgroup below that of the container.
+        # The container's first process may be in a child of the container's cgroup.
         end = group.find("/", group.index(container.engine_id))
         own = (group if end < 0 else group[:end]).lstrip("/")
         if "freezer" in controllers.split(","):

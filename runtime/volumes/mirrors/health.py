@@ -293,7 +293,8 @@ class PoolHealth:
     def _has_volume(self, name: str) -> bool:
         """Return whether this node has data for the volume or is one of its mirrors.
 
-        A former writer has received no round at first, yet its own snapshots pass their damage on to the next round.
+        A former writer counts even before it has received any snapshots, because the next incremental snapshot would
+        inherit the damage of its own ones.
         """
         group = find_group(self._state(), name)
         return self._locate(name) is not None or (group is not None and self._node_id in group.mirror_ids)

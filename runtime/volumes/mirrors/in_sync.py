@@ -35,14 +35,14 @@ from runtime.volumes.results import VolumeUnreachable
 log = structlog.get_logger()
 
 FIRST_ROUND_S = 5.0
-"""How long responses wait for the first round to a mirror that is not in sync, which may be a full copy."""
+"""How long responses wait for the first round to a mirror that is not in sync. That round may be a full copy."""
 CAUGHT_UP_S = 10.0
 """The lag below which a mirror becomes in sync. Two rounds of this length must fit into MAX_WAIT_S."""
 SILENT_S = 10.0
 """How long an in-sync mirror may fail or stay silent. A restart of its daemon takes less than this."""
 MAX_WAIT_S = 30.0
-"""Maximum time that responses wait for a mirror for any other reason. A writer with a failed pool is declared lost
-sooner.
+"""Maximum time that responses wait for a mirror that is slow but still responding. A writer with a failed pool is
+declared lost sooner.
 """
 _TICKET_TTL_S = 2 * MAX_WAIT_S
 _TICK_S = 0.5
@@ -149,8 +149,9 @@ class InSyncMirrors:
     async def _request_rounds(self) -> None:
         """Start replication rounds, batching all waiting responses into one round (group commit).
 
-        Clients that a round has released soon write again. If the next round started with the first of them, the others
-        would wait for two rounds. It is therefore delayed to include them, but never for longer than a round takes.
+        Clients whose responses a round has released soon write again. If the next round started with the first of those
+        writes, the other clients would wait for two rounds. The next round is therefore delayed to include them, but
+        never for longer than a round takes.
         """
         expected, took_s, ended_s = 0, 0.0, -math.inf
         while True:
@@ -209,7 +210,7 @@ class InSyncMirrors:
     async def _record(self, group: VolumeGroup, node_ids: Collection[str]) -> bool:
         """Record `node_ids` as the in-sync mirrors.
 
-        Return whether all others are now barred from automatic promotion.
+        Return whether all other mirrors are now barred from automatic promotion.
         """
         command = SetInSync(group.id, group.epoch, group.in_sync_version, tuple(node_ids))
         attempt = await try_command(self._deps.proposer, command)

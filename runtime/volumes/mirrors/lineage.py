@@ -1,8 +1,8 @@
 """Names a writer's snapshots so that it can detect when a mirror has data that the writer has lost.
 
-A name encodes the writer's copy of the volume, the run of `Rounds` that took the snapshot, and the snapshot's sequence
-number in that run. The writer stores the highest number of each run. A snapshot of its own copy with a higher number
-proves that its disk was rolled back. This module does no I/O.
+A name encodes the writer's copy of the volume, the run (the `Rounds` instance, which is new after each restart) that
+took the snapshot, and the snapshot's sequence number in that run. The writer stores the highest number of each run. A
+snapshot of its own copy with a higher number proves that its disk was rolled back. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ import secrets
 from collections.abc import Iterable, Mapping
 
 MAX_RUNS = 200
-"""Maximum runs remembered. A mirror that misses more writer restarts than this retains a copy although its data is not
-newer.
+"""How many writer runs (restarts) are remembered. A mirror that misses more restarts than this is wrongly assumed to
+have newer data, and retains a needless copy.
 """
 _NAME = re.compile(r"([0-9a-f]{8})([0-9a-f]{8})([0-9a-f]{8})[0-9a-f]{8}")
 

@@ -27,7 +27,9 @@ from runtime.volumes.pool.pool import PoolUnavailable
 log = structlog.get_logger()
 
 _MIN_FREE_BYTES = 2 * SLICE_BYTES
-"""Free space required before each slice. Replicas must not take the last space from volumes that are written here."""
+"""Free space required before each slice (part of a snapshot's stream). Replicas must not take the last space from
+volumes that are written on this node.
+"""
 _MAX_UNSYNCED_SLICES = 8
 """Limits the dirty pages of a large transfer, which would delay the fsyncs of Raft and of apps."""
 
@@ -39,7 +41,8 @@ class _Refused(Exception):
 class Receiver:
     """Receives replication streams, and records each complete round.
 
-    `state` returns the local cluster state. `is_following` is `Promises.is_following`.
+    `state` returns the local cluster state. `is_following` returns whether no failover of a group has used this node's
+    data yet; see `Promises.is_following`.
     """
 
     def __init__(

@@ -55,13 +55,15 @@ class Round(Struct, frozen=True, kw_only=True):
 class Rounds:
     """Takes and prunes the snapshots of one volume group.
 
-    The caller must hold the volume keys in the store. Methods raise OSError and PoolUnavailable.
+    The caller must have exclusive ownership of the volumes' keys in `MirrorStore`. Methods raise OSError and
+    PoolUnavailable.
 
     Args:
         subvolumes: the live data, by key.
         list_mirrors: returns the group's current mirror nodes.
         find_switches: returns the cgroup files that freeze the group's containers.
-        is_exact: returns whether responses rely on each round including every earlier write.
+        is_exact: returns whether each round must include every earlier write, because delayed HTTP responses rely on
+            that.
     """
 
     def __init__(
@@ -92,7 +94,7 @@ class Rounds:
         self._run, self._number = lineage.new_run_id(), 0
         self._taken: dict[str, dict[str, int]] = {}
         """By key, the highest snapshot number of each run; see `lineage`. It is saved to disk only at startup, since
-        the newest snapshot's name supplies the rest.
+        later numbers can be read from the newest snapshot's name.
         """
 
     async def open(self) -> None:
@@ -198,8 +200,8 @@ class Rounds:
     async def give_way(self, node_id: str) -> None:
         """Delete the snapshots kept for an unreachable mirror if the pool is nearly full.
 
-        They retain all data that has been overwritten since, and the apps need the space more. The mirror then gets a
-        full copy.
+        Those snapshots retain all data that has been overwritten since, and the apps need the space more. The mirror
+        then gets a full copy.
         """
         async with self._lock:
             if self._pins.get(node_id) == set() or self._store.pool.measure().room >= _LOW_SPACE_THRESHOLD:

@@ -38,7 +38,7 @@ class PrepareRequest(Struct, frozen=True, kw_only=True):
     Attributes:
         rounds: the round to use, by volume. The request is rejected if the mirror no longer has it.
         failover: the ID of the failover that the copies are for; 0 for a handover (a planned move).
-        intact_s: for a handover, as in `Confirmed`.
+        intact_s: for a handover, the number of seconds for which the volumes have lost no write.
     """
 
     group: str
@@ -84,7 +84,9 @@ class TicketRequest(Struct, frozen=True):
 
 
 class Ticket(Struct, frozen=True):
-    """Represents a group's writes up to `at_s`. Times are comparable only between tickets of the same `run`."""
+    """Represents a group's writes up to `at_s`. Times are comparable only between tickets of the same `run`, which
+    changes when the writer restarts.
+    """
 
     group: str
     epoch: int
@@ -115,8 +117,8 @@ MIRROR_STATUS = Service("volume.mirror_status", list[str], dict[str, MirrorStatu
 PREPARE = Service("volume.prepare", PrepareRequest, dict[str, str], 30.0, VOLUME_ERRORS)
 """Returns the engine names of the new copies, by volume. Repeating a request returns the same copies."""
 KEEP_ROUND = Service("volume.keep_round", KeepRequest, NOTHING, 60.0, VOLUME_ERRORS)
-"""Responds once the cluster has recorded the copies. Older versions lack this service, so they are sent no round that
-would replace theirs.
+"""Responds once the cluster has recorded the retained copies. Mirrors of older versions lack this service, so the
+writer sends them no round that would replace their newer data.
 """
 VERIFY_REPLICAS = Service("volume.verify_replicas", list[str], list[str], 60.0, VOLUME_ERRORS)
 """Takes volume names, reads their replicas for a few seconds, and returns the damaged ones, which are then rebuilt."""

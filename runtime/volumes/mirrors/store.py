@@ -44,7 +44,7 @@ class HeldRound(Struct, frozen=True, kw_only=True):
     Attributes:
         snapshot: the name of its snapshot.
         since: a local timestamp; the data was current on the writer at that time or later.
-        data_at_s: as in MirrorStatus.
+        data_at_s: the time up to which the snapshot has the writer's data, in Unix seconds by the writer's clock.
     """
 
     volume: str
@@ -71,7 +71,8 @@ class MirrorStore:
     """Manages the replication snapshots in the storage pool. Call `hold` on a key before changing its snapshots.
 
     Attributes:
-        received: the record, by volume key; empty before `open`. Its timestamps may be newer than those on disk.
+        received: the record of completely received snapshots, by volume key; empty before `open`. Its timestamps may be
+            newer than those on disk.
     """
 
     def __init__(self, pool: StoragePool) -> None:

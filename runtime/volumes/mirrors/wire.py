@@ -44,7 +44,9 @@ SnapshotName = Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
 
 
 class Follow(Struct, frozen=True):
-    """The writer's opening message, which names the group to replicate. `keys` is as in VolumeGroup."""
+    """The writer's opening message, which names the group to replicate. `keys` maps each volume to its replication
+    key.
+    """
 
     group: str
     epoch: int
@@ -66,7 +68,7 @@ class Offer(Struct, frozen=True, kw_only=True):
     Attributes:
         stamp: a timestamp from an earlier Reply. The data was current on the writer `after_s` seconds after that Reply
             arrived.
-        data_at_s: as in MirrorStatus.
+        data_at_s: the time up to which the round has the writer's data, in Unix seconds.
         keep: earlier snapshots to keep because other mirrors have them too. After a failover, incremental sends start
             from them.
         rebuilt: the keys from the last Reply's `damaged`. They are sent in full, and replace all earlier snapshots.
@@ -92,7 +94,7 @@ class Reply(Struct, frozen=True, kw_only=True, omit_defaults=True):
         held: the names of its complete snapshots, by key and oldest first. Omitted in replies to slices.
         is_current: whether the mirror has a round from this epoch.
         is_binding: whether the mirror guarantees not to be promoted with an older round than it has now.
-        blames_stream: as in ProgramFailed.
+        blames_stream: whether the incremental stream may have caused the problem, so that a full copy may succeed.
         damaged: the keys for which the mirror requests a full copy. Older writers ignore it.
         is_verifying: the mirror is still verifying such a copy, and another Reply follows.
     """

@@ -89,7 +89,7 @@ class GroupWriter:
         store, keys = self._deps.store, self.group.keys
         subvolumes = {key: store.pool.get_subvolume(self._engine_names[name]) for name, key in keys.items()}
         is_exact = partial(self._deps.tickets.is_serving, self.group.id, self.group.epoch)
-        # The block is cancelled if another holder, acting on an older state, takes one of the keys.
+        # The block is cancelled if another task, acting on an older state, takes ownership of one of the volume keys.
         while True:
             async with store.hold(subvolumes), trio.open_nursery() as nursery:
                 rounds = Rounds(store, subvolumes, lambda: self.group.mirror_ids, self._find_switches, is_exact)

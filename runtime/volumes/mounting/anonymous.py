@@ -141,9 +141,9 @@ class AnonymousVolumes:
     async def before_removal(self, container: ContainerState) -> bool:
         """Adopt the data of a container that is about to be removed.
 
-        Returns whether the engine may delete the container's unnamed volumes along with it. It may if they hold no
-        data, or if their data belongs to that one container by definition, as for jobs and with `image_volumes:
-        discard`.
+        Returns whether the engine may delete the container's unnamed volumes along with it. That is allowed if they
+        hold no data, or if their data is meant to last only as long as the container, as for jobs and with
+        `image_volumes: discard`.
         """
         await self._adopt(container)
         if not container.image_volumes:

@@ -19,8 +19,8 @@ async def chown_added_volumes(
 ) -> None:
     """Make the main container's user own the root of each added volume, if root currently owns it.
 
-    The engine leaves a new volume owned by root unless the image contains its path. It sets the owner when it creates
-    the container, so call this afterwards. `image` must be present on the engine. Raises EngineError.
+    The engine leaves a new volume owned by root unless the image contains its path. The engine sets the owner when it
+    creates the container, so call this afterwards. `image` must be present on the engine. Raises EngineError.
     """
     state = volumes.state()
     task = state.tasks.get(task_id)

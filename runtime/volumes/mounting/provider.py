@@ -60,7 +60,8 @@ class VolumeProvider:
         state: returns this node's current copy of the cluster state.
         mounts: returns the names of the volumes that a task mounts.
         unseal: decrypts data that was encrypted for the cluster's members, and raises CryptoError if it cannot.
-        urls: validates the server addresses of guarded network volumes. By default, no node's address is allowed.
+        urls: validates the server addresses of network volumes that are subject to address checks. By default, no
+            node's address is allowed.
         pool: the storage pool that holds pooled copies; None if this node has no pool.
         provide_folder: returns the engine volume for a volume of type `folder`, and raises the same errors as
             `engine_volume`.
@@ -284,7 +285,7 @@ class VolumeProvider:
     async def _reject_unmanaged_writers(self, name: str, found: VolumeState) -> None:
         """Raise VolumeBusy if a container that this node does not manage still writes to the copy.
 
-        Containers of this machine's former node or cluster may still be running on a copy that used to be theirs.
+        Containers from this machine's previous node identity or cluster may still be running, and using the copy.
         """
         for container in await self._engine.list({}):
             is_own = labels.is_own(container.labels, self.cluster_id, self.node_id)

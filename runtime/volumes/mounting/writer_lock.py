@@ -37,8 +37,8 @@ class VolumeWriterLock:
     `is_contested(task_id, other_id)` returns whether the task must not start writing while the other may still write,
     or None if the cluster does not know both tasks.
 
-    Known tasks exclude each other even if the volume's data was replaced between their starts, for example by an undo.
-    Otherwise clients would reach two databases with different contents.
+    Tasks that the cluster knows exclude each other even if the volume's data was replaced between their starts, for
+    example by an undo. Otherwise clients would reach two databases with different contents.
     """
 
     def __init__(self, is_contested: Callable[[str, str], bool | None]) -> None:

@@ -1,8 +1,8 @@
 """Attaches a file to a loop device, ensuring that it is never attached to two.
 
-Mounting one file through two devices would destroy it. The device keeps the open file that it was given, and therefore
-that file's lock, so the kernel itself tells any other process, in any mount namespace, that the file is attached. All
-functions block and raise OSError.
+Mounting one file through two devices would destroy it. The file is locked with `flock` before it is attached, and the
+loop device keeps that lock. Any other process, in any mount namespace, can therefore detect that the file is attached.
+All functions block and raise OSError.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from pathlib import Path
 CONTROL = Path("/dev/loop-control")
 _DEVICES = Path("/sys/block")
 _FIRST_NUMBER = 4483
-"""The first device number to use. It is far above those of other programs, because discards stay disabled on a device
-after use.
+"""The first loop device number to use. It is far above the numbers that other programs use, because discards stay
+disabled on a device after use.
 """
 _SET_FD, _CLR_FD, _SET_STATUS, _GET_STATUS = 0x4C00, 0x4C01, 0x4C04, 0x4C05
 _SET_CAPACITY, _SET_DIRECT_IO, _SET_BLOCK_SIZE, _ADD = 0x4C07, 0x4C08, 0x4C09, 0x4C80
@@ -132,7 +132,7 @@ def _forbid_discards(device: Path) -> None:
         with (_DEVICES / device.name / "queue/discard_max_bytes").open("a") as limit:
             limit.write("0")
     except OSError as error:
-        # Containers may have a read-only /sys. The pool also refills holes in its file, only later.
+        # Containers may have a read-only /sys. The pool's periodic maintenance then refills any holes in the file.
         if error.errno not in (errno.EROFS, errno.EACCES, errno.EINVAL):
             raise
 

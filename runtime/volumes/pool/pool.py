@@ -270,7 +270,7 @@ class StoragePool:
 
     def _create_file(self) -> None:
         if any(self.root.iterdir()):
-            # This happens after a pool is copied from a btrfs disk. A new pool would hide these files.
+            # This happens after a pool is copied from a btrfs disk. Mounting a new pool would hide these files.
             raise OSError(errno.ENOTEMPTY, f"has files, but is not btrfs, and has no {location.FILE}", str(self.root))
         size = self._growth.choose_size(0, disks.measure(self.directory), free_bytes=0)
         if size < MIN_POOL_BYTES:

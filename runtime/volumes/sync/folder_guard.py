@@ -40,7 +40,7 @@ class MakeUndoCopy(Protocol):
 
 
 class FolderGuard:
-    """Implements `folder_sync.Guard` for one sync or undo of volume `name`, whose live copy is `found`.
+    """Protects volume `name`, whose live copy is `found`, during one sync or undo; see `folder_sync.Guard`.
 
     Call the synchronous methods from the worker thread. Containers stay stopped or frozen until `stack` is closed. All
     methods may raise VolumeError, EngineError or OSError.
@@ -98,7 +98,8 @@ class FolderGuard:
     ) -> tuple[str, Path | None]:
         """Save the files about to be replaced. Return the `SyncReport.kept` message and the saved files' directory."""
         state, replaced = self._provider.state(), plan.stores.replaced
-        # A copy that contains a database is recorded like a restore's, so that routine deploys do not evict it.
+        # A copy that contains a database is recorded like the undo copy of a restore, so that routine deploys do not
+        # evict it.
         keep = partial(
             self._keep, f"{_DEPLOY}, which replaced a database" if replaced else _DEPLOY, is_sync=not replaced
         )

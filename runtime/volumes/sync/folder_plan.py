@@ -109,7 +109,7 @@ class StorePlan(Struct, kw_only=True):
 
     Attributes:
         paths: all paths in these stores. The rules for ordinary files ignore them.
-        base: the stores' entries in the next sync's base.
+        base: the stores' entries to record as the common base for the next sync.
         owners: the user and group for added files, which the database program must be able to write.
         changed: the stores that the sync changes or adds.
         idle: the changed stores that exist in the volume and that containers have not written to.
@@ -131,7 +131,7 @@ class SyncPlan(Struct, frozen=True, kw_only=True):
 
     Attributes:
         modes: the paths whose permissions were edited.
-        base: the base of the next sync.
+        base: the entries to record as the common base for the next sync's three-way merge.
     """
 
     copied: list[str]

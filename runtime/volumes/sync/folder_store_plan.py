@@ -3,9 +3,11 @@
 A store is a group of files that are valid only together. The base is the folder's state at the last sync. Each edited
 store is handled in one of three ways:
 
-- idle: the volume's store is unchanged since the last sync. It becomes an exact copy of the folder's.
-- skipped: containers have written to it, or have it open for writing. None of its files is added, replaced or deleted.
-- replaced: `overwrite` names it. It becomes an exact copy of the folder's once its writers have stopped.
+- idle: the volume's store is unchanged since the last sync. It is replaced by an exact copy of the folder's store.
+- skipped: containers have written to the volume's store, or have it open for writing. None of its files is added,
+  replaced or deleted.
+- replaced: the user has named the store in `overwrite`. It is replaced by an exact copy of the folder's store once its
+  writers have stopped.
 
 A store that containers have written to stays protected even if the folder gets an identical copy of it. Its entries in
 the base then have the kind `other`, which matches nothing in the volume.

@@ -43,7 +43,7 @@ from runtime.volumes.sync.open_files import has_writer
 from runtime.volumes.sync.sync_base import read_base, write_base
 
 _MAX_INDEX_BYTES = 128 * 1024 * 1024
-"""About 700,000 files."""
+"""The size limit of a folder's index, which fits about 700,000 files."""
 _MAX_NAMED_DATABASES = 10
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _FILE = os.O_NOFOLLOW | os.O_NONBLOCK

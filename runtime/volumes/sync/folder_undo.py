@@ -1,7 +1,7 @@
 """Records the changes that a folder sync makes to a volume, and rolls them back.
 
-The record is a "partial copy": a directory with the Changes in `changes.json`, and the replaced and removed files under
-`files`. A rollback is a sync from that copy, so it can itself be recorded and rolled back.
+The record is a "partial copy": a directory with the `Changes` in `changes.json`, and the replaced and removed files
+under `files`. A rollback is a sync from that copy, so it can itself be recorded and rolled back.
 
 The functions block, and raise OSError.
 """

@@ -8,7 +8,9 @@ from collections.abc import Collection
 from contextlib import suppress
 
 _GONE_OR_FOREIGN = (FileNotFoundError, ProcessLookupError, PermissionError)
-"""A non-root daemon sees only its own user's processes, but only those can be its containers."""
+"""Errors for a process that has exited or belongs to another user. A non-root daemon sees only its own user's
+processes, but only those can be its containers.
+"""
 
 
 def has_writer(names: Collection[str], files: Collection[tuple[int, int]]) -> bool:

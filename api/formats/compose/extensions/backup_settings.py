@@ -27,7 +27,7 @@ _PLACE = f"{EXTENSION}.backup"
 def plan_backup_settings(
     state: State, stack: str, compose: Mapping[str, Any], volumes: Collection[str]
 ) -> dict[str, Operation]:
-    """Return the operation that applies the file's backup settings, keyed by title, or {} if none is needed.
+    """Return the API request that applies the file's backup settings, as {display name: request}, or {}.
 
     Removing the key resets settings that came from the file, but keeps settings made with `hivemind backup set`. Raises
     InvalidRequest if the settings are invalid.

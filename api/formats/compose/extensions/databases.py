@@ -1,6 +1,7 @@
 """Managed database settings of compose services: `database` and `without_copy` under `x-hivemind`. Pure.
 
-Also detects plain PostgreSQL services that could become managed databases.
+`without_copy` says whether commits wait or continue while the database has no synchronous standby. This module also
+detects plain PostgreSQL services that could become managed databases.
 """
 
 from __future__ import annotations

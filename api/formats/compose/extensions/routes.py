@@ -83,7 +83,7 @@ def add_routes(
         contents: the project's configs and secrets, which may include Traefik's configuration.
         proxy: the app that runs Traefik for the cluster, or "". If set, labels are left to that app and create no
             routes.
-        has_route_rules: as in `LabelDefinitions`.
+        has_route_rules: whether the cluster's feature level supports route rules.
         unselected: the services that this deploy leaves unchanged. Their labels still affect other services' routes.
     """
     result, secrets = dict(apps), dict[str, ComposeContent]()

@@ -95,8 +95,8 @@ def check_schedule_feature_level(state: State, jobs: Iterable[str]) -> Iterator[
 
 
 def _make_job(app: AppSpec, settings: Mapping[str, Any], place: str, notes: list[Note]) -> JobSpec | None:
-    # Mimic the single container under docker compose: no concurrent runs, and no retries unless `restart` asks for
-    # them.
+    # Mimic a single container under docker compose: no concurrent runs, and no retries unless `restart` is set to
+    # retry.
     defaults: dict[str, Any] = {"concurrency_policy": "forbid"}
     if app.restart.policy != "on-failure":
         defaults["backoff_limit"] = 0

@@ -50,7 +50,7 @@ def canonicalise(document: Mapping[str, Any], folder: Path) -> dict[str, Any]:
 
 
 def convert_deferred(section: str, name: str | int, key: str | int, value: Any) -> Any:
-    """Convert the field `key` of a canonical document's item, now that its secret values are substituted.
+    """Convert a field whose conversion was deferred until its secret values were substituted.
 
     Raises ComposeError.
     """

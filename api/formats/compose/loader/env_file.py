@@ -99,8 +99,8 @@ def parse_env_variables(
 def parse_pasted_variables(text: str, kept: Collection[str] = ()) -> tuple[dict[str, str], list[str], list[str]]:
     """Parse a ``.env`` that is not part of a project, and return (variables, warnings, names to expand).
 
-    `kept` names the variables of the stack's added databases. A value that refers to one of them keeps that reference,
-    for the cluster to expand later.
+    `kept` names the variables that hold the URLs of the stack's managed databases. A reference to such a variable is
+    preserved, for the cluster to expand later.
     """
     warnings: list[str] = []
     # No valid value contains a NUL.

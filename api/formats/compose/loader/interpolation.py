@@ -33,7 +33,9 @@ class _Variables(Struct, frozen=True):
         return self.allowance.spend_text(self.values.get(name, ""))
 
     def choose(self, name: str) -> str:
-        """Return the key to look up for a reference without a default: `name`, or its database fallback if unset."""
+        """Return the key to look up for `name`: the name itself or, if it is unset, the key of a fallback database
+        URL.
+        """
         is_filled = self.has_fallbacks and name not in self.values and FALLBACK_PREFIX + name in self.values
         return FALLBACK_PREFIX + name if is_filled else name
 
@@ -49,7 +51,7 @@ def interpolate(
     """Return `text` with its variables substituted. ``$$``, and a ``$`` that starts no variable, yield a dollar sign.
 
     An unset variable expands to "", and its name is added to `unset`. With `has_fallbacks`, an unset variable without a
-    default expands to the URL of the stack's added database that provides this variable.
+    default expands to the URL of the stack's managed database that provides this variable, if any.
 
     Raises:
         ComposeError: a reference is malformed, a required variable (``${NAME:?message}``) has no value, or the values

@@ -43,7 +43,7 @@ _MAX_PLACE_LENGTH = 200
 """Maximum length of a recorded location. This bounds memory, since each location repeats all its parent keys."""
 
 _ACCEPTS_DATABASE_URL = re.compile(r"x-(?!hivemind)|services\.[^.]+\.(environment|command|entrypoint|healthcheck)\b")
-"""Matches the locations where an added database's URL may be substituted.
+"""Matches the locations where the URL of a stack's managed database may be substituted.
 
 These are the fields that can keep its password hidden, and extensions, which only serve as YAML anchors.
 """
@@ -76,17 +76,17 @@ class Project(Struct, frozen=True, kw_only=True):
         beside: paths outside the project's folder that the files refer to by relative path.
         folders: the volumes that represent files of the project, keyed by name.
         embedded: the local files whose contents became configs, plus the empty files and directories among them.
-        inactive: the services whose profiles are not enabled, each with the result of `list_written_paths`.
+        inactive: the services whose profiles are not enabled, each with the container paths that it mounts as writable.
         files: all compose files, including those that are included or extended.
         interpolated: the location and original text of each value that uses variables.
-        decrypted: the `decrypted` field of the deploy request.
+        decrypted: the values that the client decrypted, as sent in the deploy request.
         build_secrets: for each build secret, a function that returns its value, or None for an unset variable. It may
             raise ComposeError.
         build_advice: a hint to append to the error of a failed build, or "".
         stack_variables: the variables from the stack's settings that the project was loaded with.
         adoption: the `adopt_options` of the deploy request; None unless the deploy takes over a running compose
             project.
-        shared_paths: during such an adoption, the mounted paths that other containers also use.
+        shared_paths: when taking over a running compose project, the mounted paths that other containers also use.
     """
 
     name: str
@@ -359,7 +359,7 @@ def _count_ports(document: Mapping[str, Any]) -> int:
 
 
 class _Loader:
-    """Reads, interpolates and merges compose files. Methods may raise ComposeError and TooLarge."""
+    """Reads, interpolates and merges compose files into one document. Methods may raise ComposeError and TooLarge."""
 
     def __init__(
         self, read: Read, dot_env: Path, stack_variables: Mapping[str, str], secret_values: Mapping[str, str]

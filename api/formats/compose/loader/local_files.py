@@ -44,9 +44,10 @@ def embed_local_files(
 ) -> Project:
     """Return `project` with its local files converted to secrets, configs and volumes.
 
-    Local files are those inside `folder`, and those that the project names by a relative path. `volumes` and `copies`
-    are as for MountLayout. `open_secret` receives a secret's path and contents, and returns the secret's value.
-    `in_place` names the volumes that point directly to the project's paths on a node.
+    Local files are those inside `folder`, and those that the project names by a relative path. `volumes` maps each
+    existing volume to whether it began as a copy of project files. `copies` says whether the caller can copy files into
+    volumes. `open_secret` receives a secret's path and contents, and returns the secret's value. `in_place` names the
+    volumes that point directly to the project's paths on a node.
 
     Raises:
         ComposeError: a file cannot be read or is too large, or a variable is missing.
@@ -170,7 +171,7 @@ class _FileEmbedder:
         return {**service, **{key: value for key, value in changed.items() if value or key in service}}
 
     def _split_folder(self, folder: Path, target: str, targets: set[str]) -> tuple[list[str], list[str]]:
-        """Split a folder into the files that become configs, and the `empty` entries of its DataDirectory.
+        """Split a folder into the files that become configs, and the files and directories to create empty.
 
         Both lists hold relative paths. Entries hidden by the service's other mounts, whose paths are `targets`, are
         omitted.

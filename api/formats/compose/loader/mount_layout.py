@@ -65,7 +65,7 @@ class MountLayout:
 
     Args:
         volumes: maps the name of each existing volume to whether it began as a copy of the project's files.
-        copies: whether the caller can copy files into volumes. If not, the files that it has become configs.
+        copies: whether the caller can copy files into volumes. If not, the available files become configs.
     """
 
     def __init__(

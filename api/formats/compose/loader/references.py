@@ -106,7 +106,7 @@ def _needs_value(path: FieldPath, text: str) -> bool:
 
 
 def _prefers_value(path: FieldPath, text: str, filled: str) -> bool:
-    """Return whether to substitute a value now, because the cluster could not achieve the same result later."""
+    """Return whether to substitute a secret value while loading, because doing so later would differ."""
     match path:
         case ("services", _, "build", *_):
             # An unchanged build can then be skipped.

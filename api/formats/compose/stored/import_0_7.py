@@ -207,7 +207,7 @@ async def import_source(
     files = await load_files(call, stack, objects.files_version) if has_files else None
     variables, secret = omit_database_variables(settings.file_variables), dict(settings.secret_variables)
     if files is not None and origin.commit:
-        # A pipeline run stored the variables that it used together with the files.
+        # A git deploy stored the variables that it used together with the files.
         known = load_settings(call, stack).file_variables | variables
         used = {name: text for name, text in files.environment.items() if name in known}
         variables |= {name: known[name] if PREFIX in known[name] else text for name, text in used.items()}

@@ -1,4 +1,4 @@
-"""Loads a stack's rendering: its source specs from the files, and the specs with its settings applied.
+"""Loads a stack's rendering: the specs from its files (the source), with and without its settings applied.
 
 Each deploy starts from the rendering. It is reconstructed if an older version last deployed the stack.
 """

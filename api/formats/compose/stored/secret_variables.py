@@ -32,7 +32,7 @@ def parse_dot_env(files: ComposeFiles) -> dict[str, str]:
 
 
 def select_referenced_variables(files: ComposeFiles, variables: Collection[str]) -> list[str]:
-    """Return the names in `variables`, which come from the stack's added databases, that the files may refer to."""
+    """Return the names in `variables` (the variables of the stack's managed databases) that the files may use."""
     from api.formats.compose.loader.sources import find_variable_names
 
     texts = [files.file, files.variables, *(each.content for each in files.files.values())]

@@ -66,7 +66,7 @@ async def load_files(call: Call, stack: str, version: int = 0) -> ComposeFiles |
 def _hide_value(call: Call, stack: str, name: str, text: str) -> str:
     """Return a reference in place of `text` if the services received this variable as a secret.
 
-    Pipeline runs of version 0.7.0 stored such values with the files, and the stack's variables may no longer include
+    Git deploys by version 0.7.0 stored such values with the files, and the stack's variables may no longer include
     them.
     """
     for reference in name_references([(name, text)]):
@@ -102,7 +102,7 @@ async def _load_stored(call: Call, stack: str, version: int) -> ComposeFiles | N
 
 
 class FileStoragePlan(msgspec.Struct, frozen=True):
-    """The planned operations that store a stack's files, keyed by title.
+    """The planned API requests that store a stack's files, keyed by display name.
 
     `has_files` says whether the files will be stored once the operations have run.
     """
@@ -122,8 +122,8 @@ async def plan_storage(
 ) -> FileStoragePlan:
     """Plan to store `files`, or to delete the files of an earlier deploy if `files` is None.
 
-    `external` lists the objects that the files declare external, in the format of `name_entry`. For `rights`, see
-    `RecordWrite`.
+    `external` lists the objects that the files declare external, in the format of `name_entry`. `rights` are the
+    author's permissions to record with the files; see `RecordWrite`.
     """
     declared = {
         entry: f"{noun} {short(key)}"
@@ -166,7 +166,10 @@ async def plan_storage(
 
 
 async def plan_restore_files(call: Call, stack: str, version: int) -> Mapping[str, Operation]:
-    """Return the operations that restore this version of the files, keyed by title; {} if it no longer exists."""
+    """Return the API requests that restore this version of the files, keyed by display name.
+
+    Returns {} if the version no longer exists.
+    """
     row = find_files_secret(call.state, stack)
     if row is None or version not in row.versions:
         return {}

@@ -65,10 +65,11 @@ class StoredStack:
             return await trio.to_thread.run_sync(render, self._stack, source, settings, values)
 
     def rely_on_inputs(self, call: Call, settings: StackSettings, version: int = 0) -> None:
-        """Limit a request that first deploys changed variables to the permissions of whoever wrote its inputs.
+        """Limit the request to the permissions of the users who wrote the stack's files, settings and secrets.
 
-        A git-deployed stack's variables can change without a deploy, so the specs that result from them have not passed
-        admission yet. `version` is the version of `settings`.
+        This applies to the first deploy of changed variables. A git-deployed stack's variables can change without a
+        deploy, so the specs that result from them have not passed admission yet. `version` is the version of
+        `settings`.
         """
         stack = self._stack
         for name, number in ((STACK_LABEL, self._files_version), (SETTINGS_SECRET, version)):
@@ -124,7 +125,7 @@ class StoredStack:
         if self._files is None and self.source.has_files and row is not None and version in (0, *row.versions):
             self._files = await load_files(call, stack, version)
             if self._files is not None and self.source.commit:
-                # Pipeline runs of version 0.7.0 stored the stack variables with the files.
+                # Git deploys by version 0.7.0 stored the stack variables with the files.
                 own = {key: text for key, text in self._files.environment.items() if key not in self.source.variables}
                 self._files = replace(self._files, environment=own)
             decrypted, _ = await separate_decrypted(call, stack, {}, self._files, [])

@@ -51,8 +51,8 @@ def list_other_secret_variables(call: Call, namespace: str) -> list[tuple[str, s
 def _list_settings_secrets(call: Call, stack: str) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
     """Return the current secret variables of the settings, and the earlier values of the secrets they refer to.
 
-    Earlier values matter because a pipeline run may have read one just before a change, and a release's history still
-    contains it.
+    Earlier values matter because a git deploy may have read such a value just before a change, and a release's history
+    still contains it.
     """
     state, open_secret, home = call.state, call.deps.secret_values.open, find_settings_home(call.state, stack)
     with translate_unavailable():
@@ -65,7 +65,7 @@ def _list_settings_secrets(call: Call, stack: str) -> tuple[list[tuple[str, str]
 
 
 def plan_variables(call: Call, stack: str, variables: Mapping[str, str]) -> dict[str, Operation]:
-    """Return the operation that stores `variables`, keyed by title, or {} if they are already stored."""
+    """Return the API request that stores `variables`, as {display name: request}, or {} if unchanged."""
     if variables == load_variables(call, stack):
         return {}
     return plan_secret(
@@ -99,7 +99,7 @@ def open_secret(call: Call, stack: str, name: str) -> bytes | None:
 
 
 def plan_secret(call: Call, stack: str, name: str, value: bytes, description: str) -> dict[str, Operation]:
-    """Return the operation that sets a stack's secret to `value`, keyed by title, or {} if it is unchanged."""
+    """Return the API request that sets a stack's secret, as {display name: request}, or {} if unchanged."""
     row = find_secret(call.state, stack, name)
     content = {"value": base64.b64encode(value).decode(), "encoding": "base64"}
     if row is None:

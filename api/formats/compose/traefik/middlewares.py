@@ -121,7 +121,7 @@ class RouterSettings:
 
     Attributes:
         strip: the prefixes of each StripPrefix middleware that precedes all rewrites.
-        redirects: the result of `translate_redirect`, keyed by domain.
+        redirects: for each domain, the redirects keyed by exact path; the key None means all paths.
         patterns: the regex redirects that cannot be reduced to exact paths, keyed by domain.
         secrets: the ``htpasswd`` lines for basic auth, keyed by secret name.
     """
@@ -129,8 +129,8 @@ class RouterSettings:
     def __init__(self, domains: Iterable[str], *, has_tls: bool, adds_tls: bool, has_route_rules: bool) -> None:
         """Start with no middlewares, for a router that serves `domains`.
 
-        `adds_tls` is as in `translate_pattern_redirect`. `has_route_rules` says whether the cluster's feature level
-        supports headers, CORS, rate limits and patterns.
+        `adds_tls` says whether the route serves over HTTPS what the router served over HTTP. `has_route_rules` says
+        whether the cluster's feature level supports headers, CORS, rate limits and patterns.
         """
         self._has_tls, self._adds_tls, self._has_route_rules = has_tls, adds_tls, has_route_rules
         self._fields: dict[str, Any] = {}

@@ -22,7 +22,7 @@ from consensus.model.http_route import OFF, WILDCARD, HttpRoute, Redirect, wildc
 Entrance = tuple[str, bool]
 """A public entry point's name, and whether the connection uses TLS.
 
-Only routers in the same lane compete for a request.
+This pair is called a lane. Only routers in the same lane compete for a request.
 """
 TOP_PRIORITY = 2**64
 """A priority higher than that of any HTTP router."""
@@ -39,7 +39,7 @@ class RouterClaim(Struct, frozen=True, kw_only=True):
         domain: the matched domain; None for any domain.
         guards: the names of the middlewares and TLS options that may reject clients.
         edits: the names of the middlewares that change paths or headers in a way that may protect the service.
-        redirected: the lanes in which the requests are redirected to HTTPS.
+        redirected: the lanes, or (entry point, TLS) pairs, in which the requests are redirected to HTTPS.
         is_certain: whether the router definitely matches these requests, and was translated into a route.
     """
 
@@ -64,7 +64,7 @@ class RouterClaim(Struct, frozen=True, kw_only=True):
 
 
 class TranslatedRoute(Struct, frozen=True):
-    """A translated route, the claim of the router it came from, and that router's extra routes for subpaths."""
+    """A translated route, the Traefik router that it came from, and that router's extra routes for subpaths."""
 
     route: HttpRoute
     router: RouterClaim

@@ -306,7 +306,7 @@ def _list_claims(claim: RouterClaim, rule: str, static: StaticConfig) -> list[Ro
 
 
 def _list_tcp_claims(options: Options, static: StaticConfig, where: str) -> list[RouterClaim]:
-    """Return the claim of a TCP router without TLS.
+    """Return the set of requests that a TCP router without TLS may intercept.
 
     Such a router receives the plaintext connections on its entry points before any HTTP router does.
     """

@@ -24,7 +24,9 @@ MAX_FETCHED = 200
 
 
 async def add_missing_subcharts(archive: bytes, repository_at: RepositoryResolver, fetch: Fetch) -> bytes:
-    """Return the chart archive with its missing subcharts added. See `HelmCharts.complete`."""
+    """Return the chart archive with its missing subcharts added. These are listed in Chart.yaml but absent from
+    `charts/`.
+    """
     chart = await trio.to_thread.run_sync(read_archive, archive)
     fetched: dict[str, bytes] = {}
     wanted = await trio.to_thread.run_sync(lambda: list(islice(list_missing(chart), MAX_FETCHED + 1)))

@@ -37,7 +37,7 @@ class HelmCharts:
         return await repository.fetch(self._urls, source, chart, version, devel=devel, logins=self._logins)
 
     async def complete(self, archive: bytes, repository_at: RepositoryResolver) -> bytes:
-        """Return the chart archive with the subcharts that Chart.yaml lists but `charts/` lacks."""
+        """Return the chart archive after adding the subcharts that Chart.yaml lists but `charts/` lacks."""
         return await dependencies.add_missing_subcharts(archive, repository_at, self.fetch)
 
     async def search(self, source: ChartRepository, search: ChartSearch) -> list[ChartVersion]:

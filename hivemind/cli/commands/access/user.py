@@ -70,9 +70,9 @@ def delete(session: Session, user_id: Sequence[str], hand_to: str | None, yes: b
 
 
 async def _list_owned(client: AsyncRequests, name: str) -> list[dict[str, Any]]:
-    """Return the automations that depend on a user as their owner, or on the user's permissions.
+    """Return the automations, such as pipelines, that a user owns or that rely on the user's permissions.
 
-    The list is empty for clusters of earlier versions, which do not have this API.
+    The list is empty if the cluster runs an older Hivemind version without this API.
     """
     from hivemind.client import ApiError
 

@@ -109,7 +109,7 @@ def _find_namespace(session: Session, name: str) -> str | None:
         if error.status != 404:
             raise
         return None
-    return str(app.get("namespace", DEFAULT))  # Servers of the first version have no namespaces.
+    return str(app.get("namespace", DEFAULT))  # Servers that run the first Hivemind version have no namespaces.
 
 
 @click.command(cls=ContainerArgsCommand)

@@ -58,7 +58,7 @@ def _resize(
     typed: Mapping[str, str] = {},
     message: str | None = None,
 ) -> None:
-    """Call `send` for each app, and wait for its replicas unless `detach` is set.
+    """Scale, stop or start apps by calling `send` for each, and wait for their replicas unless `detach` is set.
 
     Args:
         typed: the argument that the user typed for an app, if it was not just the name.

@@ -69,7 +69,7 @@ def requests(
 
 
 def _print(session: Session, requests: list[dict[str, Any]], shown: set[str]) -> set[str]:
-    """Print the requests that are not in `shown`. Return all of `requests` as the `shown` for the next call."""
+    """Print the access log entries that are not in `shown`, and return the value of `shown` for the next poll."""
     lines = [json.dumps(request) for request in requests]
     for line, request in zip(lines, requests, strict=True):
         if line not in shown:

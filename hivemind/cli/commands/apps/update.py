@@ -154,7 +154,7 @@ def history(session: Session, name: str) -> None:
 def _add_digest(revision: dict[str, Any]) -> dict[str, Any]:
     """Add the image digest to a revision, in the short form that container engines print.
 
-    Earlier versions return no summary, so the reason is used instead.
+    Older servers return no `summary` field, so the revision's `reason` is used instead.
     """
     _, _, digits = (revision.get("image_digest") or "").partition(":")
     return {"summary": revision["reason"], **revision, "digest": digits[:_SHOWN_DIGITS]}

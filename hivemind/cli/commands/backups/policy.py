@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 
 _PATH = "/backups/policy"
 _INIT_TIMEOUT_S = 600.0
-"""The timeout of `backup init`. It exceeds a node's retries of an unresponsive target, so the node's error arrives."""
+"""The timeout of `backup init`. It is longer than a node retries an unresponsive backup target, so that the user sees
+the node's error.
+"""
 _PERIODS = ("last", "daily", "weekly", "monthly")
 
 

@@ -90,7 +90,7 @@ def status(session: Session, stack: str | None, check: bool) -> None:
 
 
 def flatten_check(item: Mapping[str, Any]) -> dict[str, Any]:
-    """Add the fields for CHECK_COLUMNS, and `problems`, to a stack or recovery point.
+    """Return a stack or recovery point with its repository check result flattened into top-level table fields.
 
     Older nodes report no repository check, which is shown as unchecked.
     """
@@ -110,7 +110,7 @@ def _fetch_stacks(session: Session, stack: str | None, *, check: bool) -> list[d
     except ApiError as error:
         if error.status != 400:
             raise
-        # Version 0.6.0 does not know the parameter.
+        # Servers of version 0.6.0 reject these query parameters.
         rows = fetch_all_rows(session, "/backups/stacks", "stacks")
     return [each for each in rows if stack in (None, each["name"])]
 
@@ -173,7 +173,7 @@ def warn_of_unprotected_data(session: Session, stack: str) -> None:
 
 
 def _add_uncovered(stack: Mapping[str, Any], *, lists_excluded: bool = True) -> dict[str, Any]:
-    """Return the stack with the data that its last recovery point lacks added to `unprotected`."""
+    """Return a stack's backup status, with the data missing from its last recovery point added to `unprotected`."""
     gaps = (each for each in stack.get("uncovered", ()) if lists_excluded or each["reason"] != "excluded")
     return {**stack, "unprotected": list({each["name"]: each for each in (*gaps, *stack["unprotected"])}.values())}
 

@@ -74,7 +74,7 @@ def leave(session: Session, yes: bool) -> None:
     volumes stay on the machine: move them first with `hivemind volume move`. The node leaves only after its replicated
     volumes have moved. `hivemind node info` shows the progress, and `node activate` cancels the wait.
     """
-    # Disable failover, so that a node that responds in place of this machine's node is not the one that leaves.
+    # Disable failover. Otherwise another node might respond in place of this machine's node, and be removed instead.
     session = replace(session, fails_over=False)
     info = session.ask(lambda client: client.get("/cluster"))
     node_id, address = _find_leaving_node(session, info["node_id"])

@@ -35,6 +35,6 @@ async def find_source(client: AsyncRequests) -> InstallSource:
     cluster = await client.get("/cluster")
     node, pin = await client.get(f"/nodes/{cluster['node_id']}"), cluster.get("public_key_pin")
     host = f"[{node['address']}]" if ":" in node["address"] else node["address"]
-    # An older node without this field may still use TLS, through `--tls auto` or its own certificate.
+    # An older node without `public_key_pin` may still use TLS, through `--tls auto` or its own certificate.
     scheme = "https" if pin else "http" if "public_key_pin" in cluster else urlsplit(client.server).scheme
     return InstallSource(f"{scheme}://{host}:{node['api_port']}", f"{host}:{node['peer_port']}", pin)

@@ -24,7 +24,9 @@ _CHECKS = """\
 
 
 def upgrade_by_ssh(session: Session, source: str, user: str, *, sudo: bool) -> bool:
-    """Install the version that `source` runs on the nodes that the install script can upgrade, one at a time.
+    """Install the Hivemind version of node `source` over SSH on the nodes that need it, one at a time.
+
+    Only nodes that the install script can upgrade are included.
 
     Returns whether there were any such nodes. Raises click.ClickException at the first node that fails to upgrade.
     """

@@ -90,7 +90,10 @@ def _list_files(text: str) -> Iterator[tuple[str, Path]]:
 
 
 def read_env_variables(file: Path, *, expand: bool | None = None) -> dict[str, str]:
-    """Return the variables of a `.env` file; `expand` is as in `parse_imported_variables`. Raises click.UsageError."""
+    """Return the variables of a `.env` file. Raises click.UsageError.
+
+    `expand` says whether to expand `$NAME` references in values; see `parse_imported_variables`.
+    """
     from api.formats.compose.loader.env_file import parse_imported_variables
     from api.formats.compose.loader.errors import ComposeError
     from hivemind.cli.inputs.spec_file import decode_text

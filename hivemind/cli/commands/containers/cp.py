@@ -88,7 +88,7 @@ def cp(
 
 
 def _parse_path_argument(text: str) -> _ContainerPath | str:
-    """Parse SOURCE or TARGET into a `_ContainerPath` container path, or a local path with forward slashes.
+    """Parse SOURCE or TARGET into a path in a container, or a local path with forward slashes.
 
     As with `docker cp`, a local path that contains a colon must start with ``/``, ``./`` or a Windows drive letter.
     """

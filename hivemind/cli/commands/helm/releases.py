@@ -272,7 +272,7 @@ def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **
 
 
 def _exit_if_hook_failed(session: Session, jobs: Sequence[str]) -> None:
-    """Exit 1 if a post-delete hook has failed. The jobs of failed hooks are the only ones that remain."""
+    """Exit 1 if a post-delete hook has failed. A hook has failed if its job still exists after the uninstall."""
     for row in fetch_all_rows(session, "/jobs", "jobs") if jobs else ():
         if row["name"] in jobs and row["namespace"] == (session.namespace or "default"):
             option = f" -n {session.namespace}" if session.namespace else ""

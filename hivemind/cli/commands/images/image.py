@@ -71,7 +71,7 @@ def ls(session: Session, node: str | None) -> Sequence[Row]:
 
 
 def _list_only_held(session: Session, rows: Sequence[Row]) -> list[Row]:
-    """Return rows without a node for images that are in the cluster's registry but not on any node's engine."""
+    """Return table rows for images that are in the cluster's registry but not on any node's container engine."""
     present = {name for row in rows for name in row["names"]}
     return [
         {

@@ -1,6 +1,7 @@
 """A minimal blocking client for the Docker engine on the user's machine.
 
-The daemon's client needs an event loop, and importing those two takes longer than pushing a small layer.
+The daemon's own Docker client is not used, because importing it and its event loop takes longer than pushing a small
+layer.
 """
 
 from __future__ import annotations
@@ -50,8 +51,8 @@ class LocalEngine:
     def temporary_tag(self, name: str, image_id: str, *, lasting: str) -> Iterator[None]:
         """Tag an image as `name` for the duration of the block.
 
-        Engines delete an image when its last tag is removed. So an untagged image is permanently tagged as `lasting`,
-        or keeps `name` if `lasting` is taken.
+        Engines delete an image when its last tag is removed. So an image without other tags also gets the permanent tag
+        `lasting`. If that tag is taken, the image keeps `name` afterwards.
         """
         before = self._find(name)
         has_another = bool(self._inspect_image(image_id).get("RepoTags")) or self._assign_name(image_id, lasting)

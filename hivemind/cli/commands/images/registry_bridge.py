@@ -31,7 +31,7 @@ _FORWARDED_RESPONSE_HEADERS = frozenset(
 def open_bridge(server: str, credentials: Credentials, ca: str | None) -> Iterator[str]:
     """Run the registry proxy in a thread for the duration of the block, and yield its address.
 
-    `ca` is as for `Client`.
+    `ca` is the pinned CA certificate of the cluster, as for `Client`.
     """
     with start_blocking_portal("trio") as portal:
         running, address = portal.start_task(_serve, server, credentials, ca)

@@ -53,7 +53,8 @@ def _make_row(row: Row) -> Row:
 def ls(session: Session) -> list[Row]:
     """List active alerts, newest first."""
     alerts, params = fetch_all_rows(session, "/alerts", "alerts"), click.get_current_context().params
-    # Scripts get each alert's own message, and a filter or another order could separate a group.
+    # Group alerts only in the default table. Scripts need each alert's own message, and filtering or sorting could
+    # split a group.
     if session.output != "table" or any(params[name] for name in ("quiet", "template", "filters", "sort_by")):
         return list(alerts)
     rows: list[Row] = []

@@ -75,7 +75,7 @@ def _fetch_alerts(session: Session) -> list[dict[str, Any]]:
     try:
         return list(fetch_all_rows(session, "/alerts", "alerts"))
     except ApiError as error:
-        # Unlike the health, alerts require authentication, which a node without a leader may be unable to do.
+        # Unlike the health endpoint, alerts require authentication, which may fail on a node without a leader.
         if error.status not in (401, 403, 503):
             raise
         return []

@@ -107,7 +107,8 @@ def add(
 def _fetch_unused_routes(session: Session, stack: str) -> list[dict[str, Any]]:
     """Return the stack's saved routes whose service no longer exists.
 
-    A domain that moves to another service thus keeps its options. The port is dropped, because it may differ there.
+    Reusing them lets a domain keep its options when it moves to another service. The port is dropped, because the new
+    service may use another.
     """
     from hivemind.cli.commands.stacks.settings import fetch_settings
 

@@ -253,7 +253,7 @@ def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], others: Sequence[Ro
     """Return the history rows of a git stack.
 
     These are its pipeline runs, each with the number and changes of its deploy, merged with the deploys in `others`,
-    which have no run.
+    which no pipeline run started.
     """
     by_run = {each["source"]["run_id"]: each for each in reversed(deploys)}
     rows = [

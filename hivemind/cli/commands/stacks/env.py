@@ -90,7 +90,7 @@ def _change(
 
 
 def _warn_of_likely_secrets(session: Session, stack: str, service: str | None, variables: Mapping[str, Any]) -> None:
-    """Warn of values that look like secrets and will be stored as plain text, unless a flag has chosen that."""
+    """Warn about values that look like secrets but will be stored as plain text, unless the user passed --no-secret."""
     from hivemind.client import ApiError
     from hivemind.progress.changes import looks_secret
 

@@ -26,7 +26,7 @@ _CHANGES = re.compile(r"(deploy: )?CHANGE +KIND +NAME")
 def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
     """Print the run's log until it ends, and exit 1 unless it succeeds. `session` is in the stack's namespace.
 
-    A terminal gets the log of the build, and then the same progress as for a deploy from a folder.
+    On a terminal, print only the build log, and then show the same progress display as for a deploy of local files.
     """
     # Imported lazily: it is slow to import, and most stack commands do not wait.
     from hivemind.terminal.status_lines import is_interactive

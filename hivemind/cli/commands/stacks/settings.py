@@ -37,7 +37,7 @@ def fetch_settings(session: Session, stack: str) -> dict[str, Any]:
 def change_settings(session: Session, stack: str, changes: Mapping[str, Any], *, detach: bool, timeout: float) -> None:
     """Submit changes to a stack's settings, and exit with an error if the resulting deploy fails.
 
-    Unless `detach` is set, a deploy that is already in progress is awaited first, and so is the new deploy.
+    Unless `detach` is set, wait for any deploy in progress before submitting, and then wait for the new deploy.
     """
     path, body = f"/stacks/{path_part(stack)}/settings", {**changes, "timeout": timeout}
 

@@ -81,7 +81,7 @@ def _summarise(row: dict[str, Any]) -> dict[str, Any]:
 
 
 def _list_status_lines(row: dict[str, Any], cause: FailureCause | None) -> Iterator[str]:
-    """Yield the stack's status with its reason, and the facts that a short headline leaves out."""
+    """Yield the lines that show the stack's status, its reason, and the details of any failure."""
     if not (summary := row.get("summary")):
         yield deploys.describe_deploy(row) or ""
         return
@@ -93,7 +93,10 @@ def _list_status_lines(row: dict[str, Any], cause: FailureCause | None) -> Itera
 
 
 def _list_differences(row: dict[str, Any], cause: FailureCause | None) -> Iterator[str]:
-    """Yield the unapplied and manual changes of a stack that its summary and its git drift do not already show."""
+    """Yield a line for each unapplied change to a stack, and for each manually changed service.
+
+    Changes that the status summary or the git drift table already shows are skipped.
+    """
     # The summary's message names the first unapplied change, but its headline does not.
     is_brief = has_root_cause(row.get("summary") or {})
     failed = () if cause is None else (cause.service, *cause.blocked, *cause.also_failed)
@@ -106,9 +109,9 @@ def _list_differences(row: dict[str, Any], cause: FailureCause | None) -> Iterat
 
 
 def _explain_other_failure(session: Session, stack: str, row: dict[str, Any], cause: FailureCause | None) -> None:
-    """Print why another service has failed: the first failed service that `cause` does not cover.
+    """Print why the first failed service that the root cause `cause` does not mention has failed.
 
-    The output has the reason and the last log lines of one of its containers.
+    The output is the failure reason and the last log lines of one of the service's containers.
     """
     from hivemind.progress.diagnosis import explain_containers
 

@@ -122,7 +122,10 @@ def info(session: Session, name: str, show_url: bool) -> None:
 
 
 def _explain_no_archives(session: Session, database: Row) -> str:
-    """Return what the database lacks for WAL archiving. The storage pool is named only if its volume is outside."""
+    """Return the message that says what the database needs for WAL archiving.
+
+    The message mentions the storage pool only if the database's volume is not in the pool.
+    """
     name, namespace = database["volume"], database["namespace"]
     try:
         volume = session.ask(lambda client: client.get(f"/volumes/{path_part(name)}", namespace=namespace))
@@ -264,7 +267,8 @@ def restore(
             show(session.output, plan)
             return
         if plan.get("history"):
-            # Pin the history that the user approves, because the default could change during the prompt.
+            # Pin the WAL history (the line of archived data) that the user approves, because the default could change
+            # during the prompt.
             body["history"] = plan["history"]
         print_remark(escape_controls(plan["message"]))
         confirm("Replace the data?", yes=yes)

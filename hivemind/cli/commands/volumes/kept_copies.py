@@ -1,4 +1,4 @@
-"""The ``hivemind volume kept`` commands, which manage retained copies of former volume data."""
+"""The ``hivemind volume kept`` commands, which manage kept copies: volume data retained after replacement."""
 
 from __future__ import annotations
 

@@ -69,7 +69,8 @@ async def confirm_data_loss(
 ) -> dict[str, Any]:
     """Preview an operation that replaces a volume's data, and prompt with `question` if data would be lost.
 
-    `order` has the query parameters that describe the operation. `first` is a sentence to print before the preview.
+    The keyword arguments in `order` are the query parameters that describe the operation. `first` is a sentence to
+    print before the preview.
 
     Returns the response of ``GET /volumes/{name}/replacement``. It is empty if the server is too old for that route, or
     if the operation is going to fail, because the operation's own error is more informative. Raises click.Abort if the

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 _STOP_TIMEOUT_S, _PAUSE_S = 30.0, 0.5
-"""How long `delete` waits for stopping containers, and how often it retries."""
+"""How long `volume delete` waits for containers that are stopping, and the delay between its retries."""
 _COLUMNS = {
     "NAME": "name",
     "TYPE": "type",

@@ -24,6 +24,6 @@ resume its prune at any time. Instead, each side writes before it reads:
   need has a copy in an unmarked pack. A mark is never withdrawn.
 - A backup writes its snapshot, and then lists the marks. It succeeds only if each of its blobs is in an unmarked pack.
 
-At least one of the two therefore sees the other. Damaged packs are marked too, so the next backup replaces their blobs.
-A backup never deletes or overwrites anything that is intact.
+The prune therefore sees the backup's snapshot, or the backup sees the prune's mark, or both. Damaged packs are marked
+too, so the next backup replaces their blobs. A backup never deletes or overwrites anything that is intact.
 """

@@ -72,9 +72,9 @@ class Blobs(Catalog):
         await run_each(adopt, [each for each in self.index.list_packs() if each.is_sound and not each.index_files])
 
     async def mark_truncated(self) -> None:
-        """Mark the packs that have the wrong size.
+        """Mark the packs that have the wrong size as damaged.
 
-        A prune looks for damage only in the listings, which cannot show this.
+        A prune looks for damage only in the object listings, which do not include the expected sizes.
         """
         truncated = {each.id for each in self.index.list_packs() if each.stored_bytes not in (None, each.size_bytes)}
         await run_each(self.store.mark, truncated - self.marks)

@@ -56,7 +56,10 @@ def derive_passkey(passphrase: bytes) -> Passkey:
 
 
 class _Counter(threading.local):
-    """AES in counter mode. Each thread reuses one context, as creating it takes longer than a small blob does."""
+    """AES in counter mode.
+
+    Each thread reuses one cipher context, because creating a context takes longer than encrypting a small blob.
+    """
 
     def __init__(self, secret: bytes) -> None:
         self._context = Cipher(algorithms.AES(secret), modes.CTR(bytes(_NONCE_BYTES))).encryptor()

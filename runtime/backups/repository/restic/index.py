@@ -248,7 +248,7 @@ class Index:
     def add(self, listed: PackList, run: str) -> Pack:
         with self._lock:
             if (known := self.packs.get(listed.id)) is not None:
-                # A pack that was listed before its index file has no run yet.
+                # A pack that was listed before its index file is not yet attributed to a backup.
                 known.run = known.run or run
                 return known
             run = sys.intern(run)

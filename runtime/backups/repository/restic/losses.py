@@ -24,7 +24,7 @@ async def map_losses(blobs: Blobs, roots: Collection[str]) -> dict[str, frozense
     survey = await run_blocking(blobs.index.survey)
     if are_trees_intact and survey.is_safe:
         return {}
-    # A marked pack may be mostly intact, or readable again.
+    # A pack that is marked as damaged may be mostly intact, or readable again.
     readable = set[bytes]()
     for batch in split_batches(each for each in survey.endangered if each.exists and not each.pack.is_sound):
         readable.update(await blobs.read(batch, is_sealed=True))

@@ -20,14 +20,17 @@ from runtime.volumes.backups.retries import tolerate_refusal
 from runtime.volumes.backups.store import ObjectMissing, StoreError
 
 MAX_SMALL_PACKS = 20
-"""Above this number, small packs are merged. Each backup adds some, and each one costs a restore an extra request."""
+"""The number of small packs above which they are merged.
+
+Each backup adds some small packs, and each one costs a restore an extra request.
+"""
 _SMALL_BYTES = PACK_BYTES // 4
 _REPACK_BATCH_SIZE = 64
 """The number of packs to repack in one batch. This bounds the space that a prune needs before it frees any."""
 
 
 class Pruner:
-    """One prune of a stack's restic repository. Methods raise StoreError.
+    """Deletes the unneeded packs of one stack's restic repository. Methods raise StoreError.
 
     Attributes:
         blocker: describes damage that hides which blobs are needed, so that no pack may be deleted; "" if there is
@@ -36,7 +39,8 @@ class Pruner:
 
     Args:
         list_points: returns a fresh list of the stack's recovery points, and raises if any manifest is damaged.
-        run: the point id to assign to packs that have lost their index file, so that `is_resumable` can spare them.
+        run: the point id to assign to packs that have lost their index file, so that they can be kept for a resumed
+            backup.
     """
 
     def __init__(self, blobs: Blobs, list_points: Callable[[], Awaitable[list[RecoveryPoint]]], run: str) -> None:
@@ -73,8 +77,8 @@ class Pruner:
         """Delete the packs that no snapshot, listed point or `kept` point needs, and replace damaged packs.
 
         Args:
-            is_released: given a backup's point id, whether its unused packs may be deleted. Repacked packs have the id
-                "".
+            is_released: given a backup's point id, whether its unused packs may be deleted. Packs that were written by
+                a repack belong to no backup, and have the point id "".
             is_resumable: whether that backup's unused packs are kept for the next attempt.
             is_held: whether that backup's packs must be left unchanged, even if they are damaged.
         """

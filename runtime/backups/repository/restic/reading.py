@@ -35,7 +35,7 @@ _BATCH_ITEMS = 2000
 
 
 class Chunk(NamedTuple):
-    """A range of `size` bytes of a file, at the offset `at`. Without a `place`, it is either a hole or lost data."""
+    """A range of `size` bytes of a file, at the offset `at`. If `place` is None, it is a sparse hole or lost data."""
 
     at: int
     size: int

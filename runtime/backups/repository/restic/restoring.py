@@ -75,14 +75,15 @@ class _Writer:
         self._folders: list[tuple[int, int]] = []
         """The position in the index's spool file of each directory's path and node."""
         self._creator: tuple[int, int] | None = None
-        """The owner and group that new files get. This is the same in all directories, which inherit it from the
-        root.
+        """The owner and group that new files get.
+
+        They are the same in all directories, which inherit them from the root directory.
         """
 
     def skip_present(self, entries: Iterable[Entry], progress: Callable[[int], object] | None) -> Iterator[Entry]:
         """Filter out the chunks that are already on disk.
 
-        Their hashes are checked, since a power cut may have lost any.
+        Each chunk's hash is checked, since a power cut may have lost any of them.
         """
         for entry in entries:
             lacking = entry.chunks

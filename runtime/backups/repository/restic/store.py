@@ -84,8 +84,8 @@ class ResticStore:
     Args:
         path: the repository's folder in `location`. The key is derived from it and `secret`.
         check: raises StoreError unless the location holds the right repository. Without it, the store is read-only.
-        cache: a directory for the saved index, and for copies of index files and trees. The cache hides damage to the
-            originals.
+        cache: a directory for the saved index, and for copies of index files and trees. Reads from the cache do not
+            detect damage in the repository.
     """
 
     def __init__(

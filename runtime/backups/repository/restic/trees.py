@@ -23,8 +23,9 @@ from runtime.volumes.thread_streams import open_chunks
 
 T = TypeVar("T")
 VOLUME, DUMP = "volume", "dump"
-"""The name of the single entry in a snapshot's root. It exists because restic stores no owner or mode for the root
-itself.
+"""The name of the single entry in a snapshot's root.
+
+The data is nested in this entry because restic stores no owner or mode for the root itself.
 """
 TYPES = {
     stat.S_IFREG: ("file", 0),

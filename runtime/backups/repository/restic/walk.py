@@ -42,7 +42,7 @@ _HOLE_BYTES = 512 << 10
 
 
 def choose_block_bytes(size: int, file: FileReader) -> int:
-    """Return the block size for a file. Databases and disk images get small blocks, as their pages change singly."""
+    """Return the block size for a file. Databases and disk images get small blocks, as they change page by page."""
     is_paged = size > PAGED_BLOCK_BYTES and (
         not size % _PAGE_BYTES or (not size % _SECTOR_BYTES and file.read(0, len(_SQLITE_MAGIC)) == _SQLITE_MAGIC)
     )
@@ -157,9 +157,9 @@ class DirectoryWriter(TreeWalker):
     """Runs one backup pass over the directory `root`, writing its files and trees as blobs.
 
     Args:
-        digest_key: a random Poly1305 key. Without hardware acceleration, SHA-256 would take up most of a freeze. An
-            unfrozen pass therefore records the blocks of recently changed files by their faster Poly1305 digest, and a
-            frozen pass looks them up.
+        digest_key: a random Poly1305 key. Without hardware acceleration, SHA-256 would take up most of the time for
+            which containers are frozen. A pass before the freeze therefore records the blocks of recently changed files
+            by their faster Poly1305 digest, and the pass during the freeze looks them up.
     """
 
     _order = staticmethod(os.fsencode)
